@@ -68,7 +68,7 @@ impl KvStore {
     /// The value of a key on this node. It may be outdated: call
     /// [`Node::read_barrier`](crate::Node::read_barrier) first.
     pub fn get(&self, key: &str) -> Option<Bytes> {
-        self.state().get(key).cloned()
+        self.read().get(key).cloned()
     }
 
     /// A page of the keys on this node that begin with `prefix`, in the order of their bytes. It
@@ -85,17 +85,23 @@ impl KvStore {
     /// }
     /// ```
     pub fn keys(&self, prefix: &str, after: Option<&str>, limit: usize) -> KeyPage {
-        KeyPage::of(&self.state(), prefix, after, limit)
+        KeyPage::of(&self.read(), prefix, after, limit)
     }
 
     /// The number of keys on this node.
     pub fn len(&self) -> usize {
-        self.state().len()
+        self.read().len()
     }
 
     /// Whether there are no keys on this node.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// The state for a reader. In a user's check, other threads may run first.
+    fn read(&self) -> MutexGuard<'_, Map> {
+        crate::lock::sync::before_read();
+        self.state()
     }
 
     fn state(&self) -> MutexGuard<'_, Map> {

@@ -19,7 +19,7 @@
 //! are std's locks, atomics and channels: loom does not see them, so no other thread runs between
 //! two of their operations, and a thread that waits for one waits for ever. Also not explored are
 //! threads that the program spawns itself, more than four threads, real time, disks, networks, and
-//! nodes other than the leader.
+//! nodes other than the leader. A [finer search](Check::strict) samples further switches.
 
 mod counts;
 
@@ -37,7 +37,9 @@ use biglock_verify_report::html::Scope;
 use biglock_verify_report::options::Options;
 use biglock_verify_report::report::check_writable::try_to_write;
 use biglock_verify_report::report::failures::{self, Outcome};
-use biglock_verify_report::report::{ModelRow, layout, many, model_table, notes, summary};
+use biglock_verify_report::report::{
+    ModelRow, layout, many, model_table, notes, summary, thousands,
+};
 use biglock_verify_report::workers::Run;
 use biglock_verify_report::workers::batch::{Batch, Planned};
 use biglock_verify_report::workers::search_runner::print_diagrams;
@@ -65,6 +67,7 @@ pub struct Check {
     model: Model,
     body: fn(&Scenario),
     finds: Option<&'static str>,
+    is_strict: bool,
 }
 
 /// The check that runs in this process.
@@ -94,6 +97,7 @@ impl Check {
             },
             body,
             finds: None,
+            is_strict: false,
         }
     }
 
@@ -108,6 +112,17 @@ impl Check {
     /// that contains `message`.
     pub const fn finds(mut self, message: &'static str) -> Check {
         self.finds = Some(message);
+        self
+    }
+
+    /// Lets the finer search fail the check, with a diagram. In that search, threads also switch
+    /// after an unlock and before a read of a `KvStore`, and a wait that a broadcast ends may last
+    /// until 1 ms before its deadline. It has a budget of executions.
+    ///
+    /// Without this option, a check that fails only there holds in the searched part, and a check
+    /// with [`finds`](Check::finds) has no finer search.
+    pub const fn strict(mut self) -> Check {
+        self.is_strict = true;
         self
     }
 }
@@ -136,6 +151,9 @@ struct Args {
     #[arg(long, hide = true, requires = "scripted")]
     probe: bool,
     /// Only for this program itself.
+    #[arg(long, hide = true, value_name = "BUDGET", requires = "child")]
+    finer: Option<u64>,
+    /// Only for this program itself.
     #[arg(long, hide = true, value_name = "GOAL", requires = "child")]
     reaching: Option<String>,
     /// Only for this program itself.
@@ -157,6 +175,7 @@ pub fn main(checks: &'static [Check], golden: &str) -> ExitCode {
         in_process::select_plain_search(args.plain);
         in_process::select_patient_search(args.patient);
         in_process::select_probe(args.probe);
+        in_process::select_finer_search(args.finer);
         return child(checks, name, args.reaching.as_deref());
     }
     let ran = are_usable(checks).and_then(|()| run(checks, Path::new(golden), &args));
@@ -242,15 +261,17 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
         return goal_diagrams::draw(&drawn, goal, options, &command, run);
     }
     let report = options.begin_report(&command)?;
-    let planned = chosen.iter().map(|Check { model, finds, .. }| {
-        let run = Run::of_user(&program, model.name).echoes(args.nocapture);
-        Planned::new(model.row("threads"), run, *finds)
+    let planned = chosen.iter().map(|check| {
+        let run = Run::of_user(&program, check.model.name).echoes(args.nocapture);
+        let mut planned = Planned::new(check.model.row("threads"), run, check.finds);
+        planned.is_strict = check.is_strict;
+        planned
     });
     let mut outcomes = Batch::default().run(&planned.collect::<Vec<_>>(), options.at_once());
     let mut rows: Vec<ModelRow> = outcomes.iter().map(Outcome::row_with_places).collect();
     let all_ran = options.filter.is_none() && rows.len() == checks.len();
     let compared = compare(&mut rows, golden, options.bless, all_ran);
-    print(&rows, options.show);
+    print(&rows, &limits(&outcomes), options.show);
     failures::print_skipped(chosen.len() - rows.len());
     let Compared { gone, new, note } = compared?;
     if let Some(note) = note {
@@ -345,7 +366,23 @@ fn compare(
     Ok(Compared { gone, new, note })
 }
 
-fn print(rows: &[ModelRow], show: bool) {
+/// The general limits, with the budgets of the finer searches that ran.
+fn limits(outcomes: &[Outcome]) -> String {
+    let budgets = BTreeSet::from_iter(outcomes.iter().flat_map(|it| it.places.finer_budget));
+    let budget = match (budgets.first(), budgets.last()) {
+        (Some(&min), Some(&max)) if min < max => {
+            format!("{} to {}", thousands(min), thousands(max))
+        }
+        (Some(&only), _) => thousands(only),
+        (None, _) => return LIMITS.into(),
+    };
+    format!(
+        "{LIMITS}\nBeyond that, a finer search samples switches after an unlock and before a read \
+         of a `KvStore`, and late wake-ups. Its budget is {budget} executions."
+    )
+}
+
+fn print(rows: &[ModelRow], limits: &str, show: bool) {
     let passed: Vec<ModelRow> = rows.iter().filter(|row| row.passed()).cloned().collect();
     print_diagrams(&passed, show);
     println!("{}", model_table(rows));
@@ -357,7 +394,7 @@ fn print(rows: &[ModelRow], show: bool) {
         let failures = many(broken.len() as u64, "expected failure");
         println!("{failures} found.");
     }
-    layout::print(LIMITS);
+    layout::print(limits);
     for note in notes::of_this_process() {
         layout::print(&note);
     }

@@ -26,6 +26,9 @@ pub(crate) use shipped::model_time;
 // For the transport, whose threads the checker schedules too.
 #[doc(hidden)]
 pub use imp::{JoinHandle, spawn};
+// For `KvStore`, whose lock is that of std.
+#[doc(hidden)]
+pub use imp::before_read;
 // For the few locks of a node that are not monitors.
 #[doc(hidden)]
 pub use {
@@ -34,18 +37,18 @@ pub use {
 };
 // The harness and the tests of the checker use the facade directly. No program links such a build.
 #[cfg(biglock_loom)]
+#[doc(hidden)]
+pub use {
+    imp::{Gap, set_expiry_hook, set_gap_hook, set_stand_in, sleepers_woken},
+    parking::{after_unlock, without_switch},
+};
+#[cfg(biglock_loom)]
 pub use {
     imp::{Operation, OperationHook, locks_taken, set_operation_hook, set_spinning},
     parking::{
         LockHook, begin_execution, explore, has_unguarded_broadcast, is_exploring, set_lock_hook,
         set_parking, stop_exploring,
     },
-};
-#[cfg(biglock_loom)]
-#[doc(hidden)]
-pub use {
-    imp::{set_expiry_hook, set_stand_in, sleepers_woken},
-    parking::{after_unlock, without_switch},
 };
 
 // The former names.
@@ -140,6 +143,10 @@ mod shipped {
             crate::spin::await_release(&|| mutex.is_locked());
         }
     }
+
+    /// Only the checker may switch threads here.
+    #[inline(always)]
+    pub fn before_read() {}
 
     /// Only a model has a time of its own.
     pub(crate) mod model_time {

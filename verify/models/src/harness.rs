@@ -18,12 +18,13 @@
 //!   without the mutex, the harness discards that search and repeats it on loom's `Condvar`.
 //! - **No bound.** The harness sets every field of loom's builder that limits a search, so no
 //!   environment variable can. A model that stops its search early states where. A user's check
-//!   also gets bounded searches, which can only fail it: see `stages`.
+//!   also gets bounded searches, which can only fail it: see `stages` and `finer`.
 
 pub(crate) mod background;
 pub(crate) mod causes;
 pub(crate) mod conflicts;
 mod exhaust;
+pub(crate) mod finer;
 pub(crate) mod mode;
 mod operations;
 pub(crate) mod patience;
@@ -322,7 +323,8 @@ fn execute(model: &'static Model, search: &Arc<Search>) {
             locks.extend(nodes.values().map(|node| &**node as &dyn BarrierLock));
             let machines: Vec<Machine> = locked(&run.machines).values().cloned().collect();
             let held: Vec<_> = machines.iter().map(Machine::lock).collect();
-            hold(&locks, Box::new(|| release(&run, threads)));
+            let start = || finer::hold_reads(&run, || release(&run, threads));
+            hold(&locks, Box::new(start));
             drop(held);
             run.barrier_is_gone.store(true, Ordering::Relaxed);
             checker::explore();

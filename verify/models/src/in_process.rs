@@ -15,12 +15,13 @@ use biglock_verify_report::workers::{WorkerMessage, output, send};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::harness::repetition::{DIFFER, REMEDY};
-use crate::harness::{self, Found, Model, Until, causes, mode, patience, stages, timers};
+use crate::harness::{self, Found, Model, Until, causes, finer, mode, patience, stages, timers};
 use crate::history::{Event, of_threads};
 use crate::{lock_order, places};
 
 #[doc(hidden)]
 pub use {
+    finer::select_finer_search,
     mode::select_users_check,
     patience::select_patient_search,
     stages::{select_plain_search, select_probe},
@@ -61,8 +62,8 @@ fn watchdog(model: &'static Model) -> Sender<()> {
     const TICK: Duration = Duration::from_secs(1);
     /// A search that takes longer tells the user how far it is.
     const LONG: Duration = Duration::from_secs(10);
-    /// A stall with late replies only causes a search without them, so it needs less patience.
-    const LATE_STALL: Duration = Duration::from_secs(5);
+    /// A stall that only ends a further search needs less patience.
+    const FURTHER_STALL: Duration = Duration::from_secs(5);
     let (running, ended) = bounded(0);
     let watch = move || {
         let (limit, mut last, mut silent) = (stall_limit(), 0, Duration::ZERO);
@@ -79,7 +80,7 @@ fn watchdog(model: &'static Model) -> Sender<()> {
                     send_advice(format!("{}: {text}", model.name));
                     advised = advice;
                 }
-            } else if silent >= limit || silent >= LATE_STALL && stages::has_late_replies() {
+            } else if silent >= limit || silent >= FURTHER_STALL && is_further_search() {
                 broke(
                     executions,
                     model.goal_counts(&goals),
@@ -94,6 +95,12 @@ fn watchdog(model: &'static Model) -> Sender<()> {
         .name("watchdog".into())
         .spawn(watch);
     running
+}
+
+/// Whether this search can interrupt a thread for which another one waits where loom does not see
+/// it, although the main search of the check cannot.
+fn is_further_search() -> bool {
+    stages::has_late_replies() || finer::is_selected()
 }
 
 /// The places that the search on this thread has reached, and those of its current execution.
@@ -114,6 +121,10 @@ fn found(found: Found) {
     reached.threads = Some(lock_order::take_max_threads());
     let limits = harness::limits().into_iter();
     reached.limits = limits.map(|(limit, times)| (limit.into(), times)).collect();
+    if mode::is_users() {
+        let (executions, ..) = harness::current().unwrap_or_default();
+        reached.finer_budget = Some(finer::budget_after(executions));
+    }
     send_places(&reached);
     send(&WorkerMessage::Found {
         executions: found.executions,
@@ -174,7 +185,7 @@ pub fn panic_message(payload: &dyn Any) -> &str {
 pub fn broke(executions: u64, goals: BTreeMap<String, u64>, events: Vec<Event>, message: String) {
     let mut places = places();
     places.causes = causes::of(&message);
-    places.needs_plain_search = stages::has_late_replies()
+    places.needs_plain_search = is_further_search()
         && (causes::is_unseen_wait(&message) || causes::is_unseen_timeout(&message));
     places.needs_patient_search = patience::is_overdue();
     end_with(move || {

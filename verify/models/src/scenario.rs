@@ -40,7 +40,7 @@ struct Inner {
 const SETUP: &str = "setup";
 
 /// The node records its callers under this name.
-const CALLER: &str = "caller";
+pub(crate) const CALLER: &str = "caller";
 
 /// The critical section in which a caller requests a snapshot.
 const SNAPSHOT: &str = "ask for a snapshot";

@@ -7,6 +7,8 @@
 #[cfg(biglock_loom)]
 mod around_node;
 #[cfg(biglock_loom)]
+mod finer;
+#[cfg(biglock_loom)]
 mod misused;
 #[cfg(biglock_loom)]
 mod ordinary;
@@ -80,7 +82,7 @@ mod trials {
                 trials.push(Trial::test(name.clone(), move || is_judged(list, &name)));
             }
         }
-        for list in ["around-node", "services"] {
+        for list in ["around-node", "services", "finer"] {
             for line in ran(list, Path::new(""), &["--list"]).1.lines() {
                 let (name, parts) = line.split_once(' ').expect("a name and a property");
                 let (name, parts) = (name.to_string(), parts.trim().to_string());

@@ -8,7 +8,7 @@ use libtest_mimic::Trial;
 const HEADING: &str = "# counted by biglock-verify ";
 
 pub fn trials() -> impl Iterator<Item = Trial> {
-    let all: [(&str, fn()); 11] = [
+    let all: [(&str, fn()); 12] = [
         ("subcommands fit 80 columns", subcommands),
         ("the course lists a program once", course),
         ("coverage names the models of a site", coverage),
@@ -19,6 +19,7 @@ pub fn trials() -> impl Iterator<Item = Trial> {
         ("one thread is counted apart", one_thread),
         ("a long search names its complete bound", advice),
         ("a verdict names its limits", limits),
+        ("the finer search changes no count", finer_count),
         ("a failure has the output of its execution", output),
     ];
     all.into_iter().map(|(name, test)| {
@@ -181,6 +182,21 @@ fn limits() {
         assert!(!out.contains("every interleaving") || status == 1, "{out}");
         assert!(!out.contains("Not checked"), "{out}");
     }
+}
+
+fn finer_count() {
+    let folder = tempfile::tempdir().unwrap();
+    let [golden, json] = ["golden", "rows.json"].map(|name| folder.path().join(name));
+    for (name, has_limit) in [("sends-inside", false), ("sends-after", true)] {
+        let mut check = user_check("finer", name);
+        check.env("GOLDEN", &golden).arg("--json").arg(&json);
+        run(check.arg("--bless"), 0);
+        let rows = std::fs::read_to_string(&json).unwrap();
+        assert_in_order(&rows, &["\"executions\": 2,", "\"exhausted\": true"]);
+        assert_eq!(rows.contains("\"bounds\": {}"), !has_limit, "{rows}");
+    }
+    let counts = std::fs::read_to_string(golden).unwrap();
+    assert!(counts.ends_with("sends-after 2\nsends-inside 2\n"));
 }
 
 fn advice() {

@@ -1,5 +1,5 @@
 //! The time of an execution under the checker. It replaces the machine's clock, and advances only
-//! when a wait times out or a thread sets it.
+//! when a wait with a timeout ends or a thread sets it.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -26,6 +26,7 @@ std::thread_local! {
     static NOW: Cell<Option<Time>> = const { Cell::new(None) };
     static ENDS_ALL_WAITS: Cell<bool> = const { Cell::new(false) };
     static LATENESS: Cell<Lateness> = const { Cell::new(Lateness::Exact) };
+    static HAS_LATE_WAKE_UPS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Starts the time at zero. With `ends_all_waits`, it also ends the calls of a node that has a
@@ -38,6 +39,20 @@ pub fn begin(ends_all_waits: bool) {
 /// Applies to all later waits on this thread of the system.
 pub fn set_lateness(lateness: Lateness) {
     LATENESS.set(lateness);
+}
+
+/// Whether a broadcast ends each later wait only a millisecond before its timeout. By default, such
+/// a wait takes no time.
+pub fn set_late_wake_ups(are_late: bool) {
+    HAS_LATE_WAKE_UPS.set(are_late);
+}
+
+/// The earliest time at which a broadcast ends a wait that begins now.
+pub(crate) fn wake_up_of(timeout: Duration) -> Time {
+    match now() {
+        Some(now) if HAS_LATE_WAKE_UPS.get() => now + timeout.saturating_sub(MOMENT),
+        _ => Time::ZERO,
+    }
 }
 
 /// When a wait that begins now times out. Time always passes: a thread may wait again at its

@@ -94,6 +94,12 @@ pub fn after_unlock(then: fn()) {
     AFTER_UNLOCK.set(Some(then));
 }
 
+/// Whether the current thread holds any mutex.
+pub(super) fn holds_a_mutex() -> bool {
+    let current = thread::current().id();
+    HOLDERS.with_borrow(|holders| holders.iter().any(|(_, holder)| *holder == current))
+}
+
 /// Identifies a mutex. Its address cannot, because a mutex moves and an address is used again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct MutexId(u64);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use loom::{sync as checked, thread};
 
 use super::model_time;
-use super::parking::{Holding, MutexId, Parked};
+use super::parking::{Holding, MutexId, Parked, holds_a_mutex};
 use crate::outside::Thread;
 use crate::{Activity, Step, ThreadActivity};
 
@@ -27,6 +27,7 @@ std::thread_local! {
     static HOOK: Cell<Option<OperationHook>> = const { Cell::new(None) };
     static EXPIRY_HOOK: Cell<Option<ExpiryHook>> = const { Cell::new(None) };
     static STAND_IN: Cell<Option<StandIn>> = const { Cell::new(None) };
+    static GAP_HOOK: Cell<Option<fn(Gap)>> = const { Cell::new(None) };
 }
 
 /// Receives each operation of the current thread, with its place in the source.
@@ -38,6 +39,16 @@ pub type StandIn = fn(bool) -> bool;
 
 /// Receives a timeout that is about to pass. Returns what the thread must wait for first.
 pub type ExpiryHook = fn(Duration) -> Option<fn()>;
+
+/// A place at which a system may switch threads, but loom does not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Gap {
+    /// The thread has released a mutex, and not for a wait.
+    AfterUnlock,
+    /// It holds no mutex, and is about to read data behind a lock of std.
+    BeforeRead,
+}
 
 /// What a thread does with the facade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +96,21 @@ pub fn set_operation_hook(hook: Option<OperationHook>) {
 /// Lets the test harness postpone timeouts.
 pub fn set_expiry_hook(hook: Option<ExpiryHook>) {
     EXPIRY_HOOK.set(hook);
+}
+
+/// Lets the test harness switch threads at each gap.
+pub fn set_gap_hook(hook: Option<fn(Gap)>) {
+    GAP_HOOK.set(hook);
+}
+
+/// The current thread is about to read data behind a lock of std. Without a hook this does not use
+/// loom, so it may run outside a model.
+pub fn before_read() {
+    if let Some(hook) = GAP_HOOK.get()
+        && !holds_a_mutex()
+    {
+        hook(Gap::BeforeRead);
+    }
 }
 
 /// From now on, a thread sleeps only if this function finds no work.
@@ -224,6 +250,13 @@ impl<T> MutexGuard<'_, T> {
     }
 }
 
+impl<T> Drop for MutexGuard<'_, T> {
+    fn drop(&mut self) {
+        self.0 = None;
+        GAP_HOOK.get().inspect(|hook| hook(Gap::AfterUnlock));
+    }
+}
+
 impl<T> Deref for MutexGuard<'_, T> {
     type Target = T;
     fn deref(&self) -> &T {
@@ -290,7 +323,7 @@ impl Sleepers {
             return;
         }
         let (place, broadcasts) = (Location::caller(), self.broadcasts.load(Ordering::Relaxed));
-        let end = model_time::end_of(timeout);
+        let (end, wake_up) = (model_time::end_of(timeout), model_time::wake_up_of(timeout));
         report(place, Operation::Wait);
         MutexGuard::unlocked(guard, || report(place, Operation::Timer));
         let is_quiet = || broadcasts == self.broadcasts.load(Ordering::Relaxed);
@@ -302,6 +335,8 @@ impl Sleepers {
         if is_quiet() {
             model_time::advance(end);
             MutexGuard::unlocked(guard, || report(place, Operation::Timeout));
+        } else {
+            model_time::advance(wake_up);
         }
         report(place, Operation::Resume);
     }

@@ -7,7 +7,7 @@ use biglock_verify_report::diagram::DEADLOCK;
 use biglock_verify_report::workers::process::NO_PROGRESS;
 
 use super::operations::current_run;
-use super::{mode, stages, timers};
+use super::{finer, mode, stages, timers};
 
 /// Whether a thread polls, or blocks on something that loom does not see.
 pub(crate) fn is_unseen_wait(message: &str) -> bool {
@@ -15,11 +15,13 @@ pub(crate) fn is_unseen_wait(message: &str) -> bool {
 }
 
 /// Whether a thread has unwrapped the `Timeout` of a channel of std, which no timer of the check
-/// explains. No reply can arrive during such a wait.
+/// explains. No reply can arrive during such a wait, and no interrupted sender can continue.
 pub(crate) fn is_unseen_timeout(message: &str) -> bool {
     let node = current_run().and_then(|run| Some(run.background.get()?.circumstances()));
+    let has_run_timers = node.as_ref().is_some_and(|node| node.has_run_timers);
     (message.ends_with(": Timeout") || message.contains(": Timeout ("))
-        && node.is_some_and(|node| node.has_work && !node.has_run_timers)
+        && (finer::is_selected() || node.is_some_and(|node| node.has_work))
+        && !has_run_timers
         && !timers::has_passed()
         && !mode::is_scripted()
 }
@@ -39,6 +41,14 @@ pub(crate) fn of(message: &str) -> Vec<String> {
         Lateness::Double => "each wait that timed out took twice as long, as on a busy machine.",
     };
     let notes = [
+        (
+            finer::is_selected() && !finer::has_late_wake_ups(),
+            "a thread can be interrupted after an unlock, and before a read of a `KvStore`.",
+        ),
+        (
+            finer::has_late_wake_ups(),
+            "each wait that a broadcast ended lasted until 1 ms before its deadline.",
+        ),
         (timers::has_passed(), timeout),
         (
             node.has_late_reply,

@@ -30,6 +30,12 @@ impl Conflict {
             drop(self.0.lock());
         }
     }
+
+    /// Runs `inside` when no other thread is inside.
+    pub(crate) fn hold(&self, inside: impl FnOnce()) {
+        let _held = self.0.lock();
+        inside();
+    }
 }
 
 // All threads of an execution are coroutines on one thread of the system.
@@ -41,6 +47,11 @@ thread_local! {
 /// every sequence of sections, and so reaches every state that an invariant can observe.
 pub(crate) fn order_all_locks(is_wanted: bool) {
     ALL.set(is_wanted.then(Conflict::default));
+}
+
+/// The current thread begins a new step without a lock. Other threads may run first.
+pub(crate) fn switch() {
+    ALL.with_borrow(|all| all.iter().for_each(Conflict::begin_step));
 }
 
 /// The current thread has taken a lock.

@@ -11,7 +11,7 @@ use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 use tracing::subscriber::Interest;
 
 use super::waits::{self, Wait};
-use super::{Model, Search, Until, execute, locked, mode, stages};
+use super::{Model, Search, Until, execute, finer, locked, mode, stages};
 use crate::checker;
 
 /// More thread switches than any execution has. Loom panics beyond this number, so it does not
@@ -76,6 +76,9 @@ fn search(
         search: Arc::new(search),
         ..Combinations::of(model, progress)
     };
+    if finer::is_selected() {
+        return finer::search(combinations);
+    }
     if mode::is_users() {
         return stages::search(combinations);
     }
@@ -128,6 +131,31 @@ impl Combinations {
                 return exhausted;
             }
         }
+    }
+
+    /// The number of combinations. It runs one execution of each.
+    pub(super) fn count(&self) -> u64 {
+        let mut count = 0;
+        loop {
+            waits::soundly(Wait::LoomsCondvar, || self.complete(false), || ());
+            count += 1;
+            if !self.advance() {
+                return count;
+            }
+        }
+    }
+
+    /// Searches all `combinations`, which share the executions up to the number `end`. Returns
+    /// whether each search was complete.
+    pub(super) fn search_all_until(&mut self, end: u64, combinations: u64) -> bool {
+        let mut is_complete = true;
+        for left in (1..=combinations).rev() {
+            let done = self.executions();
+            self.last_execution = done + end.saturating_sub(done) / left;
+            is_complete &= self.search(Wait::Usual) && self.executions() <= self.last_execution;
+            self.advance();
+        }
+        is_complete
     }
 
     /// Searches the current combination. Returns whether loom reports a complete search, with the

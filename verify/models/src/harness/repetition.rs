@@ -30,6 +30,8 @@ pub(crate) enum Action {
     Leaves(bool, Place),
     Waits(Place),
     Resumes(Place),
+    /// After a switch that only the finer search has.
+    Continues,
     Reaches(&'static str),
     Ends,
 }
@@ -61,6 +63,7 @@ impl fmt::Display for Action {
             Action::Leaves(false, at) => write!(f, "does not broadcast in the section at {at}"),
             Action::Waits(at) => write!(f, "waits at {at}"),
             Action::Resumes(at) => write!(f, "continues at {at}"),
+            Action::Continues => write!(f, "continues after an unlock or reads a store"),
             Action::Reaches(goal) => write!(f, "reaches the goal {goal:?}"),
             Action::Ends => write!(f, "ends"),
         }

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use biglock::lock::sync;
 use loom::thread::{self, ThreadId};
 
-use super::{Run, stages};
+use super::{Run, finer, stages};
 use crate::checker;
 
 /// The search covers so many timeouts of each thread in one execution. [`LIMIT`] names the number.
@@ -28,6 +28,7 @@ pub(super) fn begin_execution() {
 
 /// The current thread begins a wait with a timeout.
 pub(super) fn started(run: &Run) {
+    finer::HAS_DEADLINES.set(true);
     let id = thread::current().id();
     let own = TIMEOUTS.with_borrow(|all| all.iter().filter(|other| **other == id).count());
     if own >= EXPLORED && sync::is_exploring() {

@@ -60,12 +60,16 @@ pub struct Places {
     /// What the harness has contributed to the failure of a user's check, with the remedies.
     #[serde(default)]
     pub causes: Vec<String>,
-    /// Whether the failure only shows that the check cannot run with late replies.
+    /// Whether the failure only shows that the check cannot run with late replies, or with the
+    /// switches of the finer search.
     #[serde(default)]
     pub needs_plain_search: bool,
     /// Whether a late reply of the failed execution has outlasted a long timeout.
     #[serde(default)]
     pub needs_patient_search: bool,
+    /// After the searches of a user's check: the number of executions for its finer search.
+    #[serde(default)]
+    pub finer_budget: Option<u64>,
     /// What the failed execution has printed. The parent process adds it.
     #[serde(skip)]
     pub output: String,

@@ -1,5 +1,7 @@
 //! Runs the checks of one call, each in its own process, and ends early if that is wanted.
 
+mod finer;
+
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,6 +22,8 @@ pub struct Planned {
     pub cost: u64,
     /// If it is broken on purpose: part of the message with which it must fail.
     finds: Option<&'static str>,
+    /// Whether a failure that only the finer search finds fails a user's check.
+    pub is_strict: bool,
 }
 
 impl Planned {
@@ -30,11 +34,17 @@ impl Planned {
             run,
             cost: 0,
             finds,
+            is_strict: false,
         }
     }
 
     /// `None` if it was stopped.
     fn run(&self, progress: &dyn Fn(u64), stop: &AtomicBool) -> Option<Outcome> {
+        let outcome = self.search(progress, stop)?;
+        self.refine(outcome, progress, stop)
+    }
+
+    fn search(&self, progress: &dyn Fn(u64), stop: &AtomicBool) -> Option<Outcome> {
         let outcome = self.outcome(&self.run, progress, stop)?;
         // A broken program can fail in several ways. The declared one may be the first in the order
         // of the unbounded search.

@@ -167,6 +167,13 @@ impl Run {
         self.is_users.then(|| self.clone().with(&["--plain"]))
     }
 
+    /// Only the finer search of a user's check. It is not repeated in another mode.
+    pub(super) fn finer(&self, budget: u64, is_scripted: bool) -> Run {
+        let mut run = self.clone().with(&["--finer", &budget.to_string()]);
+        run.is_users = false;
+        run.with(if is_scripted { &["--scripted"] } else { &[] })
+    }
+
     /// Runs the simulated test of this name, with these seeds.
     #[doc(hidden)]
     pub fn seeds(self, from: u64, to: u64) -> Run {

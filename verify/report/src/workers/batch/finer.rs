@@ -1,0 +1,73 @@
+//! What the finer search of a user's check changes in the result of the other searches.
+//!
+//! A check may rely on the documented steps, in which a section and the code after it are one. So a
+//! failure that only the finer search finds is a limit of the verdict, unless the check is strict.
+
+use std::sync::atomic::AtomicBool;
+
+use super::{NO_PROGRESS, Outcome, Planned, pool};
+
+const BLOCKED: &str = "the finer search ends early, because a thread polls or blocks on std: wait \
+    in a `Monitor` instead";
+
+impl Planned {
+    /// Runs the finer search, if the check has one. `None` if it was stopped.
+    pub(super) fn refine(
+        &self,
+        mut outcome: Outcome,
+        progress: &dyn Fn(u64),
+        stop: &AtomicBool,
+    ) -> Option<Outcome> {
+        let is_wanted = match self.finds {
+            Some(_) => self.is_strict,
+            None => outcome.row.passed(),
+        };
+        outcome.places.finer_budget.take_if(|_| !is_wanted);
+        let Some(budget) = outcome.places.finer_budget else {
+            return Some(outcome);
+        };
+        let run = |is_scripted| self.outcome(&self.run.finer(budget, is_scripted), progress, stop);
+        let mut finer = run(outcome.places.moves_clocks)?;
+        if finer.places.moves_clocks && !outcome.places.moves_clocks {
+            finer = run(true)?;
+        }
+        outcome.row.seconds += finer.row.seconds;
+        if finer.row.exhausted {
+            return Some(outcome);
+        }
+        let failure = finer.row.failure.as_ref();
+        let hangs = failure.is_some_and(|failure| failure.message.contains(NO_PROGRESS));
+        let is_blocked = hangs || finer.places.needs_plain_search;
+        let limit = match (is_blocked, self.is_strict) {
+            (true, true) => BLOCKED.into(),
+            (true, false) => {
+                pool::print(&format!("{}: {BLOCKED}.", self.row.name));
+                outcome.places.finer_budget = None;
+                return Some(outcome);
+            }
+            (false, true) => {
+                finer.row.seconds = outcome.row.seconds;
+                finer.places.finer_budget = Some(budget);
+                return Some(finer);
+            }
+            (false, false) => limit(&finer),
+        };
+        let executions = outcome.row.searched.count();
+        outcome.row.bounds.insert(limit, executions);
+        Some(outcome)
+    }
+}
+
+/// The failure of a finer search as a limit of the verdict, in one line.
+fn limit(finer: &Outcome) -> String {
+    let failure = finer.row.failure.as_ref();
+    let message = failure.map_or("", |failure| match &failure.drawing {
+        Some(drawing) => &drawing.broken,
+        None => &failure.message,
+    });
+    let message = Vec::from_iter(message.split_whitespace()).join(" ");
+    format!(
+        "the finer search fails with \"{message}\": `Check::strict` makes that a failure with a \
+         diagram"
+    )
+}
