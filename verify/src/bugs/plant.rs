@@ -13,7 +13,7 @@ use std::time::Instant;
 use biglock_simulator::lab;
 use biglock_verify_report::catalogue::{Bug, Check, Source};
 use biglock_verify_report::report::{BugRow, ModelRow, PASSES, Searched};
-use biglock_verify_report::workers::{Run, WorkerMessage};
+use biglock_verify_report::workers::{Run, WorkerMessage, pool};
 
 use self::seeds::{Ended, LAST_SEED};
 
@@ -165,7 +165,7 @@ impl SourceCopy {
         let command = [&["test", "--test", target], packages].concat();
         // Not the folder of the checked build: they would invalidate each other.
         let folder = self.target.with_file_name("tests");
-        let built = output(self.cargo(&command, &folder).arg("--no-run"))?;
+        let built = compile(self.cargo(&command, &folder).arg("--no-run"))?;
         if !built.status.success() {
             let errors = String::from_utf8_lossy(&built.stderr);
             return Err(format!("the planted source does not compile:\n{errors}"));
@@ -302,10 +302,14 @@ impl SourceCopy {
         if self.optimised {
             settings.extend(["--config", "profile.bugs.opt-level=1"]);
         }
-        let built = output(self.cargo(&build, &self.target).args(settings))?;
+        let built = compile(self.cargo(&build, &self.target).args(settings))?;
         let errors = String::from_utf8_lossy(&built.stderr).into_owned();
         Ok((!built.status.success()).then_some(errors))
     }
+}
+
+fn compile(cargo: &mut Command) -> Result<Output, String> {
+    pool::with_activity("compiling", || output(cargo))
 }
 
 fn output(cargo: &mut Command) -> Result<Output, String> {

@@ -1,6 +1,7 @@
 //! Plants known bugs and prints the results.
 
 use biglock_verify_report::catalogue::{self, Bug, Changes, Check, StoredDiagram};
+use biglock_verify_report::diagram::Diagram;
 use biglock_verify_report::html::Scope;
 use biglock_verify_report::options::Options;
 use biglock_verify_report::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
@@ -107,6 +108,9 @@ pub(super) fn run(
         .map(|slot| SourceCopy::new(root(), slot, blank))
         .collect::<Result<_, _>>()
         .map_err(|e| format!("cannot copy the source to target/bugs: {e}"))?;
+    if !bugs.is_empty() {
+        eprintln!("Compiling each bug in target/bugs. The first build there takes minutes.");
+    }
     let names: Vec<&str> = bugs.iter().map(|bug| bug.id.as_str()).collect();
     let job = |slot: usize, at: usize, progress: &dyn Fn(u64)| {
         let (copy, bug) = (&copies[slot], &bugs[at]);
@@ -138,8 +142,10 @@ pub(super) fn run(
                 (false, true) => "MISSED",
                 (false, false) => "SEEN",
             };
-            let by = row.message.lines().next().unwrap_or_default();
-            format!("{:4} {found:8} {:6.1} s  {by}", row.name, row.seconds)
+            format!(
+                "{:4} {found:8} {:6.1} s  {}",
+                row.name, row.seconds, row.check
+            )
         };
         rows.iter().map(line).collect::<Vec<_>>().join("\n")
     };
@@ -147,9 +153,10 @@ pub(super) fn run(
     let next = |slot| queue.next(slot);
     let planted = spread_in_order(&names, at_once, "executions", next, job, finished);
     let (mut pages, mut rows) = (Vec::new(), Vec::new());
+    let draws = options.show || is_named && !also;
     for (bug, (own_rows, diagram)) in bugs.iter().zip(planted) {
         let diagram = diagram?;
-        if options.show || is_named && !also {
+        if draws {
             for row in own_rows.iter().filter(|row| row.passed()) {
                 print_diagram(bug, row);
             }
@@ -166,7 +173,7 @@ pub(super) fn run(
                     "\n{}, drawn by {by}, which also finds it:\n",
                     bug.id
                 ));
-                layout::print_unwrapped(&drawing.screen_text());
+                layout::print_unwrapped(&drawing.screen_text_without_repeat());
             }
         }
         let diagram = bug.picture.clone().or(diagram);
@@ -178,7 +185,7 @@ pub(super) fn run(
         rows.extend(own_rows);
     }
     if !rows.is_empty() {
-        print_results(&rows);
+        print_results(&rows, draws);
     }
     if options.bless && !bugs.iter().all(|bug| bug.is_of_course(root())) {
         layout::print("Only the pages of the course store a picture; --show prints the others.");
@@ -215,8 +222,17 @@ fn print_note(options: &Options, note: &str) {
     }
 }
 
-fn print_results(rows: &[BugRow]) {
-    println!("{}", bug_table(rows));
+/// The table omits a message that a diagram above it or a failure below it has.
+fn print_results(rows: &[BugRow], has_diagrams: bool) {
+    let mut table = rows.to_vec();
+    for row in &mut table {
+        // The message of a test only names it and its seed.
+        let is_of_test = matches!(&row.level[..], "test" | "simulation");
+        if !row.passed() || has_diagrams && row.diagram.is_some() && !is_of_test {
+            row.message.clone_from(&row.check);
+        }
+    }
+    println!("{}", bug_table(&table));
     let (find, blind): (Vec<&BugRow>, Vec<&BugRow>) = rows.iter().partition(|row| row.finds);
     let found = find.iter().filter(|row| row.found).count();
     println!("{found} of {}.", that_were_found(find.len()));
@@ -230,7 +246,10 @@ fn print_results(rows: &[BugRow]) {
 }
 
 fn print_diagram(bug: &Bug, row: &BugRow) {
-    let fitted = row.drawing.as_ref().map(|drawing| drawing.screen_text());
+    let fitted = row
+        .drawing
+        .as_ref()
+        .map(Diagram::screen_text_without_repeat);
     if let Some(diagram) = fitted.as_ref().or(row.diagram.as_ref()) {
         layout::print(&format!("\n{}: {}\n", bug.id, bug.title));
         layout::print_unwrapped(diagram);
@@ -240,7 +259,12 @@ fn print_diagram(bug: &Bug, row: &BugRow) {
 /// Prints a result that differs from the page of the bug.
 fn print_failure(bug: &Bug, row: &BugRow, also: bool) {
     print_diagram(bug, row);
-    let (id, check, message) = (&bug.id, &row.check, row.message.trim());
+    let (id, check) = (&bug.id, &row.check);
+    let message = match row.drawing {
+        Some(_) if row.finds => format!("{check} fails for another reason, as drawn above"),
+        Some(_) => "see the diagram above".into(),
+        None => row.message.trim().into(),
+    };
     layout::print(&if row.finds {
         format!("\n{id} was not found: {message}")
     } else {

@@ -292,12 +292,17 @@ impl Call<'_> {
     }
 }
 
-/// How many of the generated models of pairs ran. `None` if none did.
+/// How many of the generated models of pairs did not run. `None` if all or none ran.
 fn generated_pairs(rows: &[ModelRow]) -> Option<String> {
     let all = Vec::from_iter(JOBS.iter().filter(|job| job.declared.topic == Topic::Pairs));
     let has_run = |job: &&&Job| rows.iter().any(|row| row.name == job.row.name);
     let ran = all.iter().filter(has_run).count();
-    (ran > 0).then(|| format!("{ran} of the {} generated models of pairs ran.", all.len()))
+    let omitted = many((all.len() - ran) as u64, "further model");
+    let text = format!(
+        "The models above include {ran} for pairs of operations. This run omits {omitted} \
+         of that kind."
+    );
+    (1..all.len()).contains(&ran).then_some(text)
 }
 
 /// No model has the name that was asked for.

@@ -231,6 +231,7 @@ impl Bug {
     /// # Errors
     /// If a file cannot be read or written.
     pub fn bless(&self, new: &StoredDiagram) -> io::Result<()> {
+        let new = &new.without_line_numbers();
         let page = with_lf(&fs::read_to_string(&self.page)?);
         fs::write(&self.page, with_diagram(&page, new, &self.check))?;
         let file = self.diagram_file();

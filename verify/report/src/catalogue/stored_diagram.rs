@@ -35,6 +35,40 @@ impl StoredDiagram {
             drawing: None,
         })
     }
+
+    /// The same without line numbers, which each edit of the source would outdate.
+    pub(super) fn without_line_numbers(&self) -> StoredDiagram {
+        let mut stored = self.clone();
+        stored.text = without_line_numbers(&self.text);
+        if let Some(drawing) = &mut stored.drawing {
+            drawing.broken = without_line_numbers(&drawing.broken);
+        }
+        stored
+    }
+}
+
+/// Removes the numbers after the name of a source file, and those in the margin of the compiler.
+fn without_line_numbers(text: &str) -> String {
+    let is_digit = |c: char| c.is_ascii_digit();
+    let lines = text.split('\n').map(|line| match line.split_once(" |") {
+        Some((margin, code))
+            if text.starts_with("error") && margin.trim().chars().all(is_digit) =>
+        {
+            format!("{} |{code}", " ".repeat(margin.len()))
+        }
+        _ => line.into(),
+    });
+    let text = Vec::from_iter(lines).join("\n");
+    let parts = text.split(".rs").map(|mut part| {
+        while let Some(rest) = part
+            .strip_prefix(':')
+            .filter(|rest| rest.starts_with(is_digit))
+        {
+            part = rest.trim_start_matches(is_digit);
+        }
+        part
+    });
+    Vec::from_iter(parts).join(".rs")
 }
 
 /// The part of a page above its diagram.
@@ -55,4 +89,29 @@ pub(super) fn with_diagram(page: &str, new: &StoredDiagram, cheapest: &Check) ->
     };
     let text = new.text.trim_end();
     format!("{above}\n\n{HEADING}\n\n{by}```text\n{text}\n```\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_line_numbers_are_removed() {
+        for (text, stored) in [
+            (
+                "term 2: lost (5.2) (a/b.rs:91)",
+                "term 2: lost (5.2) (a/b.rs)",
+            ),
+            (
+                "panicked at a.rs:3:4:\n7 | b.rs: 2",
+                "panicked at a.rs:\n7 | b.rs: 2",
+            ),
+            (
+                "error\n --> a.rs:28:2\n28 | 1 | 2",
+                "error\n --> a.rs\n   | 1 | 2",
+            ),
+        ] {
+            assert_eq!(without_line_numbers(text), stored);
+        }
+    }
 }

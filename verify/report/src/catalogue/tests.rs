@@ -74,6 +74,7 @@ fn only_the_pages_of_the_course_have_a_diagram_and_its_data() {
         let Some(picture) = &bug.picture else {
             continue;
         };
+        assert_eq!(*picture, picture.without_line_numbers(), "{bless}");
         let mut drawn = bug.checks().filter(|check| check.is_drawn());
         let by = drawn.next().unwrap_or(&bug.check);
         assert_eq!(picture.by, *by, "{}: {again}", bug.id);

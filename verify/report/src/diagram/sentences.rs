@@ -201,7 +201,7 @@ fn without_prefix(line: &str) -> &str {
 fn without_place(line: &str) -> &str {
     let place = line.strip_suffix(')').and_then(|text| text.rfind(" ("));
     match place {
-        Some(at) if line[at..].contains(".rs:") => &line[..at],
+        Some(at) if line[at..].contains(".rs:") || line.ends_with(".rs)") => &line[..at],
         _ => line,
     }
 }

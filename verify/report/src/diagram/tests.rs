@@ -251,3 +251,12 @@ fn every_sentence_is_for_a_message_of_the_source() {
         assert!(is_known, "no message has {longest:?}");
     }
 }
+
+#[test]
+fn a_sentence_that_repeats_the_message_can_be_omitted() {
+    let broken = "the sum is wrong (src/a.rs:7)";
+    let diagram = Diagram::new(vec!["ann".into()], Story::Threads(Vec::new()), broken);
+    assert_eq!(diagram.screen_text().matches("the sum").count(), 2);
+    let text = diagram.screen_text_without_repeat();
+    assert!(text.ends_with(&format!("\n\n  X  {broken}\n")), "{text}");
+}

@@ -35,11 +35,27 @@ impl Diagram {
         let (mut lines, ending) = (self.lines(true, layout::width()), self.ending());
         let sentence = lines.pop_if(|_| !ending.sentence.is_empty());
         lines.truncate(lines.len() - ending.message.len());
-        let words = |text: &str| text.split_whitespace().collect::<String>();
-        let first = self.broken.lines().next().unwrap_or_default();
-        let repeats = words(first).contains(&words(&ending.sentence));
-        lines.extend(sentence.filter(|_| !repeats));
+        lines.extend(sentence.filter(|_| !self.message_has(&ending.sentence)));
         layout::wrap(&lines.join("\n"))
+    }
+
+    /// As [`Diagram::screen_text`], without a plain sentence that only repeats the message.
+    #[doc(hidden)]
+    pub fn screen_text_without_repeat(&self) -> String {
+        let (mut lines, ending) = (self.lines(true, layout::width()), self.ending());
+        if let Some(first) = ending.message.first()
+            && self.message_has(&ending.sentence)
+        {
+            lines.pop_if(|_| !ending.sentence.is_empty());
+            let at = lines.len() - ending.message.len();
+            lines[at] = format!("  X  {first}");
+        }
+        layout::wrap(&lines.join("\n")) + "\n"
+    }
+
+    fn message_has(&self, sentence: &str) -> bool {
+        let words = |text: &str| text.split_whitespace().collect::<String>();
+        words(self.broken.lines().next().unwrap_or_default()).contains(&words(sentence))
     }
 
     /// Whether the diagram or its message has this text. Checks quote such a part. Locks without

@@ -59,7 +59,7 @@ pub fn of_threads(rows: &[&ModelRow], what: &str, end: &str) -> Vec<String> {
         rows.iter().partition(|row| row.has_limits());
     let (one, several): (Vec<&ModelRow>, Vec<&ModelRow>) =
         whole.iter().partition(|row| row.has_one_thread());
-    let mut limits: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut limits: BTreeMap<&str, usize> = BTreeMap::new();
     for limit in limited.iter().flat_map(|row| row.bounds.keys()) {
         *limits.entry(limit).or_default() += 1;
     }
@@ -69,11 +69,16 @@ pub fn of_threads(rows: &[&ModelRow], what: &str, end: &str) -> Vec<String> {
         sentence(&one, &single, "in every listed case", "execution", ""),
         sentence(&limited, what, "in the searched part", "execution", ""),
     ];
-    let limits = (limits.into_iter()).map(|(limit, rows)| format!("    In {rows}, {limit}."));
+    let limits = limits.into_iter().map(|(limit, rows)| match limited.len() {
+        1 => format!("    Here, {limit}."),
+        all if rows == all => format!("    In each of them, {limit}."),
+        all => format!("    In {rows} of these {all} {what}s, {limit}."),
+    });
     sentences.into_iter().flatten().chain(limits).collect()
 }
 
-/// The sentences for the models and for the explorations. With `all_kinds`, also for the others.
+/// The sentences for the models and for the explorations, and one for all other rows. With
+/// `all_kinds`, each other kind has its own. Each row counts in exactly one sentence.
 pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
     let of = |level: &str| -> Vec<&ModelRow> {
         let is_counted = |row: &&ModelRow| row.level == level && row.found.is_none();
@@ -82,22 +87,52 @@ pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
     let mut lines = of_threads(&of("threads"), "model", ", no bound");
     let how = "within the stated bounds";
     lines.extend(sentence(&of("messages"), "exploration", how, "state", ""));
-    if all_kinds {
-        lines.extend(of_threads(&of("course"), "good program", ""));
-        let samples = of("simulation");
-        lines.extend(sentence(
-            &samples,
-            "simulated test",
-            "in a sample",
-            "run",
-            "",
+    let [course, checker, samples] = ["course", "checker", "simulation"].map(of);
+    let found = Vec::from_iter(rows.iter().filter(|row| row.found.is_some()));
+    if !all_kinds {
+        lines.extend(others([
+            (&course, "good program", " of the course"),
+            (&checker, "check", " of the checker"),
+            (&samples, "simulated test", " with fixed seeds"),
+            (&found, "expected failure", ""),
+        ]));
+        return lines;
+    }
+    lines.extend(of_threads(&course, "good program", ""));
+    lines.extend(sentence(
+        &checker,
+        "check",
+        "for the checker",
+        "execution",
+        "",
+    ));
+    lines.extend(sentence(
+        &samples,
+        "simulated test",
+        "in a sample",
+        "run",
+        "",
+    ));
+    if !found.is_empty() {
+        lines.push(format!(
+            "{} found.",
+            many(found.len() as u64, "expected failure")
         ));
     }
-    let found = rows.iter().filter(|row| row.found.is_some()).count();
-    if all_kinds && found > 0 {
-        lines.push(format!("{} found.", many(found as u64, "expected failure")));
-    }
     lines
+}
+
+/// One sentence for several kinds of rows, each with its noun and the words after that.
+fn others(kinds: [(&[&ModelRow], &str, &str); 4]) -> Option<String> {
+    let rows = || kinds.iter().flat_map(|(rows, ..)| *rows);
+    let (passed, all) = (rows().filter(|row| row.passed()).count(), rows().count());
+    let present = kinds.iter().filter(|(rows, ..)| !rows.is_empty());
+    let parts = present.map(|(rows, what, of)| many(rows.len() as u64, what) + of);
+    let (checks, parts) = (
+        many(all as u64, "other check"),
+        Vec::from_iter(parts).join(", "),
+    );
+    (all > 0).then(|| format!("{passed} of {checks} passed: {parts}."))
 }
 
 #[cfg(test)]
@@ -157,9 +192,28 @@ mod tests {
         let is_marked = |line: &str| line.starts_with("simulator") && line.contains("sampled");
         assert!(table.lines().any(is_marked), "{table}");
         let text = format!("{table}\n{}", verdict(&rows, false).join("\n"));
-        assert_fits(&text);
-        // A heading, a line for each of six topics, and two sentences.
-        assert_eq!(text.lines().count(), 9, "{text}");
+        assert_fits(&table);
+        // A heading, a line for each of six topics, and three sentences.
+        assert_eq!(text.lines().count(), 10, "{text}");
+    }
+
+    #[test]
+    fn the_verdict_counts_each_check_once() {
+        let mut rows =
+            Vec::from(["threads", "course", "checker"].map(|level| row("broken", level)));
+        for row in &mut rows {
+            row.breaks("lost");
+            row.expect("lost");
+        }
+        rows.extend(every_kind().0);
+        rows[3].sizes = many(1, "thread");
+        rows[4].bounds.insert("the search stops".into(), 1);
+        for all_kinds in [false, true] {
+            let lines = verdict(&rows, all_kinds);
+            let first = |line: &String| line.split(' ').next()?.parse::<usize>().ok();
+            let sum: usize = lines.iter().filter_map(first).sum();
+            assert_eq!(sum, rows.len(), "{lines:#?}");
+        }
     }
 
     #[test]
@@ -192,9 +246,13 @@ mod tests {
         let expected = [
             "1 of 1 model holds in every interleaving: 50,000 executions, no bound.",
             "2 of 2 models hold in the searched part: 100,000 executions.",
-            "    In 2, the search stops at a sleep.",
+            "    In each of them, the search stops at a sleep.",
         ];
         assert_eq!(verdict(&rows, false), expected);
+        assert!(verdict(&rows[1..], false)[2].starts_with("    Here, the search"));
+        rows[0].bounds.insert("time stands still".into(), 7);
+        let last = verdict(&rows, false).pop().unwrap();
+        assert_eq!(last, "    In 1 of these 2 models, time stands still.");
         let page = crate::html::of_models(&rows, &Default::default());
         assert!(page.contains(expected[1]) && !page.contains("without bounds"));
         for text in [

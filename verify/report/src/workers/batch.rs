@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::process::{NO_PROGRESS, stall_limit};
 use super::search_runner::{finished_line, row_of};
-use super::{Ended, Run, WorkerMessage, pool, spread};
+use super::{Ended, Run, WorkerMessage, pool};
 use crate::output::words::many;
 use crate::table::failures::Outcome;
 use crate::table::{Failure, ModelRow, Searched};
@@ -166,7 +166,8 @@ impl Batch {
             Some(outcome) if !self.quiet => finished_line(&outcome.row),
             _ => String::new(),
         };
-        let outcomes = spread(&names, at_once, "searched", priority, job, finished);
+        let costs = Vec::from_iter(checks.iter().map(|check| check.cost));
+        let outcomes = pool::spread_by_cost((&names, &costs), at_once, priority, job, finished);
         outcomes.into_iter().flatten().collect()
     }
 }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::io::IsTerminal;
 use std::num::NonZero;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -21,6 +22,23 @@ const MAX_QUIET: Duration = Duration::from_secs(1_800);
 thread_local! {
     /// The lines of progress, if this thread runs jobs.
     static LINES: RefCell<Option<MultiProgress>> = const { RefCell::new(None) };
+    /// The line of its current job.
+    static OWN_LINE: RefCell<Option<ProgressBar>> = const { RefCell::new(None) };
+}
+
+/// While `work` runs, the line of the current job shows this activity in place of a count.
+#[doc(hidden)]
+pub fn with_activity<R>(activity: &'static str, work: impl FnOnce() -> R) -> R {
+    let show = |text: &'static str| {
+        if let Some(line) = OWN_LINE.with_borrow(Clone::clone) {
+            line.set_position(0);
+            line.set_message(text);
+        }
+    };
+    show(activity);
+    let result = work();
+    show("");
+    result
 }
 
 /// Prints a text of the current job above the lines of progress.
@@ -48,7 +66,30 @@ pub fn spread<R: Send>(
     job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
     finished: impl Fn(&R) -> String + Sync,
 ) -> Vec<R> {
-    let mut order: Vec<usize> = (0..names.len()).collect();
+    spread_on(Screen::new(names, unit, None), at_once, size, job, finished)
+}
+
+/// As [`spread`], but each job counts for the progress by its cost, unless all costs are zero.
+pub(super) fn spread_by_cost<R: Send>(
+    (names, costs): (&[&str], &[u64]),
+    at_once: usize,
+    size: impl Fn(usize) -> u64,
+    job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
+    finished: impl Fn(&R) -> String + Sync,
+) -> Vec<R> {
+    let costs = Some(costs).filter(|costs| costs.iter().any(|&cost| cost > 0));
+    let screen = Screen::new(names, "searched", costs);
+    spread_on(screen, at_once, size, job, finished)
+}
+
+fn spread_on<R: Send>(
+    screen: Screen<'_>,
+    at_once: usize,
+    size: impl Fn(usize) -> u64,
+    job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
+    finished: impl Fn(&R) -> String + Sync,
+) -> Vec<R> {
+    let mut order: Vec<usize> = (0..screen.names.len()).collect();
     order.sort_by_key(|&at| std::cmp::Reverse(size(at)));
     let waiting = Mutex::new(order.into_iter());
     let next = |_| {
@@ -57,7 +98,7 @@ pub fn spread<R: Send>(
             .unwrap_or_else(PoisonError::into_inner)
             .next()
     };
-    spread_in_order(names, at_once, unit, next, job, finished)
+    run_jobs(screen, at_once, next, job, finished)
 }
 
 /// As [`spread`], but a free slot asks `next` for the index of its next job.
@@ -70,10 +111,21 @@ pub fn spread_in_order<R: Send>(
     job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
     finished: impl Fn(&R) -> String + Sync,
 ) -> Vec<R> {
+    run_jobs(Screen::new(names, unit, None), at_once, next, job, finished)
+}
+
+fn run_jobs<R: Send>(
+    screen: Screen<'_>,
+    at_once: usize,
+    next: impl Fn(usize) -> Option<usize> + Sync,
+    job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
+    finished: impl Fn(&R) -> String + Sync,
+) -> Vec<R> {
+    let names = screen.names;
     if names.is_empty() {
         return Vec::new();
     }
-    let screen = Screen::new(names.len(), unit);
+    screen.total.enable_steady_tick(Duration::from_millis(200));
     let (results, done) = unbounded();
     let mut all: Vec<(usize, R)> = Vec::new();
     thread::scope(|scope| {
@@ -84,9 +136,10 @@ pub fn spread_in_order<R: Send>(
                 LINES.set(Some(screen.lines.clone()));
                 while let Some(at) = next(slot) {
                     let line = screen.begin(names[at]);
+                    OWN_LINE.set(Some(line.clone()));
                     let result = job(slot, at, &|count| screen.progress(&line, count));
                     let text = finished(&result);
-                    screen.end(&line, &text);
+                    screen.end(at, &line, &text);
                     let _ = results.send((at, result, !text.is_empty()));
                 }
             });
@@ -114,24 +167,35 @@ pub fn spread_in_order<R: Send>(
 }
 
 /// A line for each job that runs; without a terminal, a line for each that has ended.
-struct Screen {
+struct Screen<'a> {
+    names: &'a [&'a str],
+    /// An estimate of the run time of each job, if there is one.
+    costs: Option<&'a [u64]>,
     lines: MultiProgress,
+    /// It counts costs, or else jobs.
     total: ProgressBar,
+    ended: AtomicUsize,
     unit: String,
     live: bool,
     /// The lines of the jobs that run.
     running: Mutex<Vec<ProgressBar>>,
 }
 
-impl Screen {
-    fn new(jobs: usize, unit: &str) -> Screen {
+impl<'a> Screen<'a> {
+    fn new(names: &'a [&'a str], unit: &str, costs: Option<&'a [u64]>) -> Screen<'a> {
+        let (length, template) = match costs {
+            Some(costs) => (costs.iter().sum(), "{bar:30} about {percent}%  {elapsed}"),
+            None => (names.len() as u64, "{bar:30} {pos}/{len}  {elapsed}"),
+        };
         let lines = MultiProgress::new();
-        let total = lines.add(ProgressBar::new(jobs as u64));
-        total.set_style(style("{bar:30} {pos}/{len}  {elapsed}"));
-        total.enable_steady_tick(Duration::from_millis(200));
+        let total = lines.add(ProgressBar::new(length));
+        total.set_style(style(template));
         Screen {
+            names,
+            costs,
             lines,
             total,
+            ended: AtomicUsize::new(0),
             unit: unit.into(),
             live: std::io::stderr().is_terminal(),
             running: Mutex::default(),
@@ -155,19 +219,26 @@ impl Screen {
 
     /// Without a terminal, prints which jobs run.
     fn remind(&self) {
-        if self.live {
-            return;
+        if !self.live {
+            eprintln!("{}", layout::shortened(&self.reminder()));
         }
+    }
+
+    fn reminder(&self) -> String {
         let running = self.running();
         let jobs = running.iter().map(|line| match line.position() {
-            0 => line.prefix(),
+            0 if line.message().is_empty() => line.prefix(),
+            0 => format!("{} ({})", line.prefix(), line.message()),
             count => format!("{} ({})", line.prefix(), thousands(count)),
         });
         let jobs: Vec<String> = jobs.collect();
         let (done, all) = (self.total.position(), self.total.length().unwrap_or(0));
         let seconds = self.total.elapsed().as_secs();
-        let line = format!("[{done}/{all}] {seconds} s, running: {}", jobs.join(", "));
-        eprintln!("{}", layout::shortened(&line));
+        let share = match self.costs {
+            Some(_) => format!("about {}%", 100 * done / all),
+            None => format!("{done}/{all}"),
+        };
+        format!("[{share}] {seconds} s, running: {}", jobs.join(", "))
     }
 
     fn progress(&self, line: &ProgressBar, count: u64) {
@@ -176,13 +247,13 @@ impl Screen {
         line.set_message(format!("{} {}, {rate}/s", thousands(count), self.unit));
     }
 
-    fn end(&self, line: &ProgressBar, text: &str) {
+    fn end(&self, at: usize, line: &ProgressBar, text: &str) {
         self.running()
             .retain(|other| other.prefix() != line.prefix());
         line.finish_and_clear();
         self.lines.remove(line);
-        self.total.inc(1);
-        let (done, all) = (self.total.position(), self.total.length().unwrap_or(0));
+        self.total.inc(self.costs.map_or(1, |costs| costs[at]));
+        let (done, all) = (self.ended.fetch_add(1, Relaxed) + 1, self.names.len());
         match text {
             "" => {}
             _ if self.live => drop(self.lines.println(layout::wrap(text))),
@@ -214,5 +285,27 @@ mod tests {
         let results = spread(&names, 1, "steps", |at| sizes[at], job, |_| String::new());
         assert_eq!(results, [0, 1, 2, 3]);
         assert_eq!(*begun.lock().unwrap(), [1, 3, 0, 2]);
+    }
+
+    #[test]
+    fn the_progress_follows_the_costs_if_there_are_any() {
+        for (costs, share) in [(Some(&[90, 9, 1][..]), "[about 90%]"), (None, "[1/3]")] {
+            let screen = Screen::new(&["a", "b", "c"], "steps", costs);
+            screen.end(0, &screen.begin("a"), "");
+            assert!(
+                screen.reminder().starts_with(share),
+                "{}",
+                screen.reminder()
+            );
+        }
+    }
+
+    #[test]
+    fn a_job_names_its_activity_while_that_lasts() {
+        let screen = Screen::new(&["a"], "steps", None);
+        OWN_LINE.set(Some(screen.begin("a")));
+        let during = with_activity("compiling", || screen.reminder());
+        assert!(during.ends_with("running: a (compiling)"), "{during}");
+        assert!(screen.reminder().ends_with("running: a"));
     }
 }
