@@ -3,7 +3,8 @@
 //! Silence proves nothing unless the client asks: its request may be for one node, or it may be
 //! idle. So while another cluster is a candidate, the client queries all known addresses in rounds,
 //! whatever its request is. The cluster is absent after [`ABSENCE`], if no leader has answered the
-//! latest [`ROUNDS`] rounds, and no pause lay between them.
+//! latest [`ROUNDS`] rounds, and no pause lay between them. A very short call has no room for all
+//! of them, so the others may then precede a pause.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,12 +13,17 @@ use std::time::Duration;
 use biglock::Time;
 
 use crate::codec::cluster_tag::ClusterTag;
-use crate::round_trip::SHORTEST;
 
 /// Longer than a usual election.
 const ABSENCE: Duration = Duration::from_millis(500);
 
 const ROUNDS: u32 = 5;
+
+/// The rounds that must follow a pause in any case. The answers to the first precede the second.
+const FEWEST_ROUNDS: u32 = 2;
+
+/// A call has room for one round in each such time. Some systems have no finer timers.
+const ROOM_FOR_ROUND: Duration = Duration::from_millis(16);
 
 /// A round that is later than this follows a pause.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -42,8 +48,9 @@ pub(super) struct Absence {
     /// The time between two rounds, and when the next one is due.
     interval: Duration,
     due: Time,
-    /// The rounds since the beginning, a pause or a named leader.
+    /// The rounds since the beginning or a named leader, and how many of them outlast a pause.
     unanswered: u32,
+    lasting: u32,
     /// The rounds that remain unless a candidate answers again.
     remaining: u32,
     /// The time that all rounds have covered.
@@ -54,9 +61,11 @@ pub(super) struct Absence {
 }
 
 impl Absence {
-    /// The rounds must fit into one call with this timeout.
+    /// The rounds after a pause must fit into one call with this timeout.
     pub(super) fn new(now: Time, timeout: Duration) -> Absence {
-        let interval = SHORTEST.max(ABSENCE.min(timeout / 2) / ROUNDS);
+        let time = ABSENCE.min(timeout / 2);
+        let rounds = (time.div_duration_f32(ROOM_FOR_ROUND) as u32).clamp(FEWEST_ROUNDS, ROUNDS);
+        let interval = time / rounds;
         Absence {
             begun: now,
             since: now,
@@ -64,6 +73,7 @@ impl Absence {
             // Usually the client's cluster answers its request before that.
             due: now + interval,
             unanswered: 0,
+            lasting: ROUNDS - rounds,
             remaining: 0,
             asked: Duration::ZERO,
             doubts: BTreeMap::new(),
@@ -115,7 +125,7 @@ impl Absence {
 
     fn notice_pause(&mut self, now: Time) {
         if now > self.due + PAUSE {
-            (self.unanswered, self.due) = (0, now + self.interval);
+            (self.unanswered, self.due) = (self.unanswered.min(self.lasting), now + self.interval);
         }
     }
 }

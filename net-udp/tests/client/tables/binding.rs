@@ -142,6 +142,15 @@ fn a_client_with_a_short_timeout_believes_the_right_cluster() {
     check_cells(&all, Cell::judge);
 }
 
+/// Not all rounds of queries fit into one call.
+#[test]
+fn a_client_with_a_timeout_of_milliseconds_believes_the_right_cluster() {
+    let mut all = cells(ms(20), Known::Listed);
+    // These cells have many calls. Each of them also ends with a command.
+    all.retain(|cell| cell.call == Call::Read);
+    check_cells(&all, Cell::judge);
+}
+
 impl Cell {
     fn judge(&self) -> Result<(), String> {
         let (network, mut client) = self.connect();
