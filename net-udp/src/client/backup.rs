@@ -105,7 +105,7 @@ impl RemoteBackup<'_> {
         let mut working = BTreeMap::new();
         while let Some(&node) = nodes.first().filter(|_| self.requester.now() < until) {
             self.node = node;
-            working.remove(&node);
+            let was_working = working.remove(&node).is_some();
             match self.fetch(self.requester.now() + attempt) {
                 Ok(()) => return Ok(()),
                 Err(ClientError::TimedOut {
@@ -124,7 +124,10 @@ impl RemoteBackup<'_> {
                 }) => {
                     working.insert(node, heard);
                     ignored.remove(&node);
-                    nodes.rotate_left(1);
+                    // Its snapshot may have become ready only at the end of this attempt.
+                    if was_working {
+                        nodes.rotate_left(1);
+                    }
                 }
                 Err(ClientError::TimedOut {
                     heard: LastResponse::OtherCluster(_),

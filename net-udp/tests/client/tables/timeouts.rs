@@ -81,6 +81,22 @@ fn a_timeout_says_what_the_client_waited_for() {
     check_cells(&cells, Cell::judge);
 }
 
+/// The first attempt ends while the node reads the first chunk. Any other node would have to write
+/// a snapshot of its own.
+#[test]
+fn a_backup_stays_with_the_node_that_has_prepared_it() {
+    let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), address(1))]);
+    config.timeout = ms(10_000);
+    let (network, mut client) = Network::with_client(Node::cluster(&[1, 2, 3], 5, 2), config);
+    for (after, is_busy) in [(ms(2), true), (ms(500), false)] {
+        network.site().change_after(after, move |nodes| {
+            let node = nodes.get_mut(&1).unwrap();
+            (node.is_busy, node.work) = (is_busy, ms(700));
+        });
+    }
+    assert_eq!(client.backup(Duration::ZERO).unwrap().node(), NodeId(1));
+}
+
 impl Cell {
     fn is_possible(&self) -> bool {
         match self.cause {
