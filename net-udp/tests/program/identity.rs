@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use biglock_udp::{Keys, query_status_with_keys};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, PATIENT};
 use crate::process::{Program, run, run_until, until};
 
 /// Waits until all nodes know the folders of the others.
@@ -96,9 +96,12 @@ fn a_peer_with_another_key_or_none_is_logged_once() {
 
 #[test]
 fn an_address_in_the_lists_of_two_clusters_is_noticed_in_both() {
-    let one = Cluster::start(3);
+    let mut one = Cluster::start(3);
     one.expect(&["put", "a", "one"], "");
     registered(&one, 3);
+
+    // The second cluster gets no identity, so its client would follow node 3 to the first one.
+    drop(one.nodes.pop());
 
     // The second cluster names node 3 of the first one.
     let mut other = Cluster::reserve(3);
@@ -108,6 +111,8 @@ fn an_address_in_the_lists_of_two_clusters_is_noticed_in_both() {
         other.nodes.push(node);
     }
     other.expect(&["put", "a", "other"], "");
+    let third = start(&one, 3, &PATIENT);
+    one.nodes.push(third);
     // Only the leader goes on to send to node 3.
     until(|| {
         let status = |id: usize| run(&["status", &other.addresses[id]]).stdout;
