@@ -28,8 +28,8 @@ const ROOM_FOR_ROUND: Duration = Duration::from_millis(16);
 /// A round that is later than this follows a pause.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// For this long, it is enough that a node names a leader. Voters do so for an election timeout
-/// after the end of that leader, but a learner never stops.
+/// For this long, it is enough that a node names a leader. It does so for an election timeout
+/// after the end of that leader, and that timeout may be very long.
 const NAMED_LEADER: Duration = Duration::from_secs(5);
 
 /// A node has named a leader. It can prove that by serving a read.
