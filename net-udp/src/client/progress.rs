@@ -61,8 +61,11 @@ impl Progress {
     }
 
     pub(super) fn on_sent(&mut self, now: Time, to: SocketAddr) {
-        // The time between two copies says nothing about the link.
-        if let Some(sign) = self.holders.entry(to).or_default() {
+        // A node acknowledges each copy, so the time between two says nothing about the link. The
+        // parts of an answer do not depend on further copies.
+        if let Some(sign) = self.holders.entry(to).or_default()
+            && !matches!(sign.response, LastResponse::AnswerInTransit(_))
+        {
             sign.at = now;
         }
     }

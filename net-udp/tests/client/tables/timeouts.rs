@@ -40,6 +40,8 @@ struct Cell {
     nodes: &'static [u64],
     /// Otherwise the client has a session, and has measured the cluster.
     is_new: bool,
+    /// Whether a single fragment takes about a third of the timeout.
+    is_sparse: bool,
     timeout: Duration,
 }
 
@@ -70,6 +72,7 @@ fn a_timeout_says_what_the_client_waited_for() {
                         later,
                         nodes,
                         is_new,
+                        is_sparse: false,
                         timeout,
                     };
                     cells.extend([ms(600), ms(10_000)].map(cell));
@@ -78,6 +81,18 @@ fn a_timeout_says_what_the_client_waited_for() {
         }
     }
     cells.retain(Cell::is_possible);
+    // Between two such fragments, no client can see that a node has fallen silent. An attempt at a
+    // backup is shorter than one of them.
+    let is_slow = |cell: &&Cell| cell.cause == SlowAnswer && cell.call != Call::Backup;
+    let slow = cells
+        .iter()
+        .filter(is_slow)
+        .filter(|cell| cell.later == State::Runs);
+    let sparse = Vec::from_iter(slow.map(|&cell| Cell {
+        is_sparse: true,
+        ..cell
+    }));
+    cells.extend(sparse);
     check_cells(&cells, Cell::judge);
 }
 
@@ -153,6 +168,7 @@ impl Cell {
         let elect =
             |leader| move |nodes: &mut Nodes| nodes.values_mut().for_each(|it| it.follow(leader));
         match self.cause {
+            _ if self.is_sparse => site.byte_time = timeout / 3000 * 21 / 20,
             Cause::SlowRequest | Cause::SlowAnswer => site.byte_time = timeout * 3 / LONG as u32,
             Cause::WorksAfterElection => {
                 elect(None)(&mut site.nodes);
