@@ -396,7 +396,8 @@ impl Run {
     }
 
     /// Records what the search leaves out in this execution.
-    pub(crate) fn record_limit(&self, limit: &'static str) {
+    #[doc(hidden)]
+    pub fn record_limit(&self, limit: &'static str) {
         *locked(&self.search.limits).entry(limit).or_default() += 1;
     }
 

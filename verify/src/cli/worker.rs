@@ -17,6 +17,7 @@ use biglock_verify_report::workers::{WorkerMessage, send};
 use super::arguments::WorkerArguments;
 use super::jobs::{STACKS, Stacks, all_models};
 use super::labs;
+use crate::small_raft;
 
 /// Runs the search that the arguments name. Returns `None` if this process is not a child.
 pub(super) fn run(arguments: &WorkerArguments, fresh_stacks: bool) -> Option<ExitCode> {
@@ -142,6 +143,7 @@ fn models_of(subject: Subject) -> Vec<&'static Model> {
     match subject {
         Subject::Part(position) => {
             let default = all.filter(|model| model.size == Size::Default);
+            let default = default.filter(|model| !small_raft::stops_at_rest(model));
             default.skip(position).step_by(waits::PARTS).collect()
         }
         Subject::Named(name) => all.filter(|model| model.name == name).collect(),

@@ -14,7 +14,7 @@ use crate::support::{Cluster, Link, Model, Network, Node};
 enum Role {
     /// It follows node 3. Of its two lines, it knows that the first is committed.
     Follower,
-    /// Its first requests were lost.
+    /// Its first vote requests were lost.
     Candidate,
     /// All nodes have its first entry.
     Leader,
@@ -24,7 +24,10 @@ enum Role {
 enum Call {
     Propose,
     NextLine,
+    /// Asks for a leader after the present one.
     NextLeader,
+    /// Asks for any leader.
+    AnyLeader,
     Stop,
     /// A section panics.
     Panic,
@@ -54,12 +57,13 @@ enum Event {
 
 const ROLES: &[Role] = &[Follower, Candidate, Leader];
 
-const LINKS: &[Link] = &[Link::Up, Link::OneWay, Link::Down];
+const LINKS: &[Link] = &[Link::Up, Link::Down, Link::OneWay];
 
 const CALLS: &[&[Call]] = &[
     &[Propose],
     &[NextLine],
     &[NextLeader],
+    &[AnyLeader],
     &[Stop],
     &[Propose, Propose],
     &[Propose, NextLine],
@@ -71,7 +75,7 @@ const CALLS: &[&[Call]] = &[
     &[NextLine, Panic],
 ];
 
-const ONE_CALL: &[&[Call]] = CALLS.split_at(4).0;
+const ONE_CALL: &[&[Call]] = CALLS.split_at(5).0;
 
 /// What the calls race with.
 const STORIES: &[&[Event]] = &[
@@ -177,7 +181,7 @@ pub const HISTORIES: Model = Model {
     size: 3,
     body: |cluster| {
         let role = cluster.choose(ROLES);
-        let link = cluster.choose(&LINKS[1..]);
+        let link = cluster.choose(if role == Leader { LINKS } else { &LINKS[..2] });
         let events = [(); 3].map(|()| cluster.choose(EVENTS));
 
         let node = start(cluster, role, true);
@@ -234,13 +238,13 @@ fn start(cluster: &mut Cluster, role: Role, has_timer: bool) -> Node {
 }
 
 fn spawn_call(cluster: &Cluster, node: &Node, position: usize, call: Call) {
-    // The term of the present leader is an old one.
     let (node, view) = (node.clone(), node.view());
     let old = view.leader.map_or(Term(0), |_| view.term);
     cluster.spawn(["caller", "caller 2"][position], move || match call {
         Propose => drop(node.propose(LINES[(position + 2) % 3])),
         NextLine => drop(node.next_line()),
         NextLeader => drop(node.next_leader(old)),
+        AnyLeader => drop(node.next_leader(Term(0))),
         Stop => node.stop(),
         // Only the datagram of `stop` wakes the receiver.
         Panic => {

@@ -1,12 +1,12 @@
 //! Node 1 is whole, and the others are plain. Most of these searches include the shutdown.
 
-use biglock_raft::{Body, Message, NodeId, Payload, ProposalRefused, Raft, Term};
+use biglock_raft::{Body, Entry, Message, NodeId, Payload, ProposalRefused, Raft, Term};
 use biglock_small::Error;
 
 use crate::support::Model;
 
-/// Whether this asks one of these nodes for its vote. If the node begins with a pre-vote, one answer
-/// to that is enough.
+/// Whether this asks one of these nodes for its vote. If the node begins with a pre-vote, one
+/// answer to that is enough.
 fn asks(message: &Message, voters: &[u64]) -> bool {
     match message.body {
         Body::RequestVote { .. } => voters.contains(&message.to.0),
@@ -53,7 +53,7 @@ pub const NEWER_TERM: Model = Model {
     size: 3,
     body: |cluster| {
         cluster.network().pass_only(|it| asks(it, &[2]));
-        cluster.network().after_vote = Some(|network| {
+        cluster.network().after("RequestVote", |network| {
             network.campaign(3, &[2]); // too late for term 1
             network.time_out();
             network.campaign(3, &[1, 2]);
@@ -163,8 +163,11 @@ pub const LOST_LINE: Model = Model {
         cluster.network().pass_only(|it| it.term == Term(2));
         let node = cluster.start(1);
         cluster.network().time_out();
-        cluster.network().campaign(3, &[2]);
-        cluster.network().step(3, &[1], Raft::heartbeat);
+        cluster.network().campaign(3, &[1, 2]);
+        cluster.network().lose_datagram(1); // the vote request
+        cluster.network().after("AppendReply", |network| {
+            network.step(3, &[1], Raft::heartbeat);
+        });
 
         cluster.search(|| {
             assert!(node.propose("x").is_err());
@@ -269,6 +272,29 @@ pub const LONG_LINE: Model = Model {
 #[test]
 fn long_line() {
     LONG_LINE.check();
+}
+
+/// Node 1 has missed more lines than fit into a message.
+pub const BACKLOG: Model = Model {
+    property: "a follower catches up, with as many lines as a message can hold",
+    goals: &["the node commits"],
+    size: 3,
+    body: |cluster| {
+        cluster.network().campaign(3, &[1, 2]);
+        let lines = cluster.network().raft(3).settings().max_payload / Entry::OVERHEAD + 1;
+        (0..lines).for_each(|_| cluster.network().propose(3, &[2], ""));
+        let node = cluster.start(1);
+        cluster.network().step(3, &[1], Raft::heartbeat);
+        cluster.settle();
+        assert_eq!(node.view().commit, cluster.network().raft(3).commit());
+
+        cluster.search(|| node.stop());
+    },
+};
+
+#[test]
+fn backlog() {
+    BACKLOG.check();
 }
 
 /// Each heartbeat arrives just in time. The last one races with the timer.

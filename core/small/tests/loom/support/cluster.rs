@@ -126,9 +126,10 @@ impl Cluster {
             });
             // This wakes the threads that wait for a time which has come already.
             monitor.tick(outside, monitor.clock().now());
-            if let Some(thread) = threads.running() {
-                panic!("{thread} never sleeps: it waits for a time that has passed");
-            }
+            assert!(
+                !threads.any_runs(),
+                "a thread spins: the time that its wait returns has passed"
+            );
         }
     }
 
@@ -151,7 +152,7 @@ impl Cluster {
             let outside = &mut Outside::claim(GATE);
             let monitor = &node.inner().monitor;
             monitor.enter(outside, GATE, |_| self.line_up(others));
-        } else if self.watch.threads.running().is_some() {
+        } else if self.watch.threads.any_runs() {
             // If no other thread can run, loom keeps the mark of a yield, and then omits orders.
             loom::thread::yield_now();
         }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use biglock_base::{Time, codec};
 use biglock_lock::Outside;
-use biglock_raft::{Body, Message, NodeId, Payload, Raft, StepContext};
+use biglock_raft::{Message, NodeId, Payload, Raft, StepContext};
 use biglock_small::{Socket, State};
 use loom::thread::{self, Thread};
 
@@ -34,8 +34,7 @@ pub(crate) struct Network {
     now: Time,
     links: Box<dyn FnMut(&Message) -> Link + Send>,
     turn: Turn,
-    /// What happens as soon as a plain node has answered a vote request of a whole one.
-    pub(crate) after_vote: Option<fn(&mut Network)>,
+    reaction: Option<(&'static str, Reaction)>,
 }
 
 #[derive(Default)]
@@ -44,6 +43,8 @@ struct Inbox {
     /// The threads that wait in `receive`, each with the place for its datagram.
     receivers: VecDeque<(&'static str, Thread, Place)>,
 }
+
+type Reaction = fn(&mut Network);
 
 type Place = Arc<OnceLock<Vec<u8>>>;
 
@@ -55,7 +56,11 @@ impl Network {
     pub(super) fn new(size: u64, watch: Arc<Watch>) -> Network {
         let ids = (1..=size).map(NodeId);
         let plain = BTreeMap::from_iter(ids.map(|id| (id, State::new(id, size).raft)));
-        plain.values().for_each(|raft| watch.plain(raft, &[]));
+        for raft in plain.values() {
+            let has_all = raft.members().voters().eq(plain.keys().copied());
+            assert!(has_all, "the voters must be the nodes 1 to {size}");
+            watch.plain(raft, &[]);
+        }
         Network {
             watch,
             plain,
@@ -63,7 +68,7 @@ impl Network {
             now: Time::ZERO,
             links: Box::new(|_| Link::Up),
             turn: Turn::default(),
-            after_vote: None,
+            reaction: None,
         }
     }
 
@@ -75,6 +80,11 @@ impl Network {
     /// From now on, only these messages of whole nodes arrive.
     pub(crate) fn pass_only(&mut self, mut arrives: impl FnMut(&Message) -> bool + Send + 'static) {
         self.route(move |it| if arrives(it) { Link::Up } else { Link::Down });
+    }
+
+    /// `then` runs once, when a message of this kind from a whole node has arrived.
+    pub(crate) fn after(&mut self, kind: &'static str, then: Reaction) {
+        self.reaction = Some((kind, then));
     }
 
     /// A plain node.
@@ -139,6 +149,12 @@ impl Network {
         receiver.unpark();
     }
 
+    /// Drops the oldest datagram in the socket of a whole node.
+    pub(crate) fn lose_datagram(&mut self, id: u64) {
+        let inbox = self.inboxes.get_mut(&NodeId(id)).expect("a whole node");
+        inbox.datagrams.pop_front().expect("a datagram");
+    }
+
     fn deliver(&mut self, message: Message) {
         let Message { from, to, .. } = message;
         if self.inboxes.contains_key(&to) {
@@ -157,13 +173,13 @@ impl Network {
     }
 
     fn send(&mut self, message: Message, link: Link) {
-        let is_vote_request = matches!(message.body, Body::RequestVote { .. });
+        let kind = message.body.name();
         match link {
             Link::Up => self.deliver(message),
             Link::OneWay => self.step(message.to.0, &[], |raft, at| raft.receive(at, message)),
             Link::Down => return,
         }
-        if let Some(then) = self.after_vote.take_if(|_| is_vote_request) {
+        if let Some((_, then)) = self.reaction.take_if(|(awaited, _)| *awaited == kind) {
             then(self);
         }
     }

@@ -87,11 +87,11 @@ impl Node {
     }
 
     /// Sleeps until the node has this property. If it never has, the execution is a deadlock.
+    #[allow(clippy::unit_arg, reason = "a node may get several kinds of waiters")]
     pub(crate) fn wait_for(&self, what: &'static str, has: impl Fn(&Raft) -> bool) {
         let (monitor, outside) = (&self.node.monitor, &mut self.outside());
         monitor.enter(outside, "watch", |state| {
-            let audience = State::AUDIENCES[0];
-            state.wait_until(audience, what, |state, _| {
+            state.wait_until(State::AUDIENCES[0], what, |state, _| {
                 WaitState::ready_if(has(&state.raft), None)
             });
         });

@@ -188,13 +188,14 @@ impl Properties {
 
     fn record_goals(&self, change: &Change<'_>) {
         let Change { before, after, .. } = change;
-        let (id, wins) = (self.settings.id, before.role != after.role);
-        let wins = wins && after.role == RoleKind::Leader;
+        let id = self.settings.id;
+        let wins = before.role != after.role && after.role == RoleKind::Leader;
         let had_majority = before.standing == Some(Verdict::Won);
         let goals = [
             ("node 1 wins", wins && id == NodeId(1)),
             ("node 2 wins", wins && id == NodeId(2)),
             ("heartbeats", change.sends_heartbeats() && !wins),
+            ("the node commits", after.commit > before.commit),
             ("a campaign", change.campaigns()),
             ("a repeated request", change.repeats_requests()),
             (

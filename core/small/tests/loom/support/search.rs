@@ -1,4 +1,4 @@
-//! Runs a model as a test: `loom::model` for each combination of its choices, with a report.
+//! Runs a model as a test: one search of loom for each combination of its choices, with a report.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

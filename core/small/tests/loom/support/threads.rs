@@ -100,13 +100,13 @@ impl Threads {
         row.map(|row| row.name)
     }
 
-    pub(super) fn running(&self) -> Option<&'static str> {
-        self.find(|activity| activity == Activity::Runs)
+    pub(super) fn any_runs(&self) -> bool {
+        self.find(|activity| activity == Activity::Runs).is_some()
     }
 
     /// Blocks the main thread until all others sleep or have ended. That ends a search.
     pub(super) fn await_rest(&self) {
-        if self.running().is_some() {
+        if self.any_runs() {
             self.set(MAIN, Activity::AwaitsRest);
             thread::park();
         }

@@ -72,7 +72,10 @@ impl Messages {
 
     pub(super) fn at_rest(&self, view: &View) {
         if let Some((to, kind)) = self.owed.first() {
-            panic!("the node owes {to} a message, {kind}, but all its threads sleep");
+            panic!(
+                "all threads sleep, but {to} has got no {kind}: the node has dropped that, or \
+                 the message that causes it"
+            );
         }
         let is_handled = view.term >= self.term && view.commit >= self.commit;
         assert!(is_handled, "the node has not passed a message to `Raft`");

@@ -1,0 +1,135 @@
+//! Passes each step and message of small nodes to the specification, and records the diagram.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use biglock::lock::Step;
+use biglock::raft::Raft;
+use biglock::{Message, NodeId};
+use biglock_models::harness::Run;
+use biglock_models::history::{Event, View};
+use biglock_models::world::World;
+use biglock_small_loom::support::{self as small, Checker};
+use biglock_spec::Watched;
+use biglock_spec::invariants::enforce;
+use biglock_verify_report::diagram::FIRST_MONITOR;
+
+pub(super) struct Recorder {
+    run: Arc<Run>,
+    facts: Mutex<Facts>,
+}
+
+#[derive(Default)]
+struct Facts {
+    specification: biglock_spec::Cluster,
+    nodes: BTreeMap<NodeId, Watched>,
+    /// The datagram that each thread has received, as the title of its next section.
+    received: BTreeMap<&'static str, Event>,
+}
+
+impl Recorder {
+    pub(super) fn of(world: &World) -> Arc<Recorder> {
+        let (run, facts) = (world.run().clone(), Mutex::default());
+        run.open();
+        Arc::new(Recorder { run, facts })
+    }
+
+    /// Fails unless the specification allows the change of this node.
+    fn judge(&self, raft: &Raft) {
+        let facts = &mut *self.facts();
+        let node = facts.nodes.entry(raft.id()).or_default();
+        enforce(node.step(&mut facts.specification, raft, false).map(drop));
+    }
+
+    /// The same for a message. Without a disk, its term counts as stored.
+    fn judge_message(&self, message: &Message) {
+        enforce(self.facts().specification.send(message, message.term));
+    }
+
+    /// As a section of its own, so that the diagram shows that the node stays locked.
+    fn record_wait_with_lock(&self, thread: &'static str) {
+        for step in [Step::Wants, Step::Entered, Step::Waits("a datagram")] {
+            self.run.record(Event::Section {
+                node: NodeId(FIRST_MONITOR),
+                lock: "socket",
+                thread,
+                section: "receive",
+                step,
+                view: None,
+            });
+        }
+    }
+
+    fn facts(&self) -> MutexGuard<'_, Facts> {
+        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Checker for Recorder {
+    fn choose(&self, options: usize) -> usize {
+        self.run.choose(options)
+    }
+
+    fn reached(&self, goal: &'static str) {
+        self.run.reached(goal);
+    }
+
+    fn leaves_out(&self, limit: &'static str) {
+        self.run.record_limit(limit);
+    }
+
+    fn record(&self, thread: &'static str, event: small::Event<'_>) {
+        match event {
+            small::Event::Section {
+                node,
+                section,
+                step,
+                state,
+            } => {
+                self.run.record(Event::Section {
+                    node,
+                    lock: "",
+                    thread,
+                    section,
+                    step,
+                    view: state.map(|state| View::of_raft(&state.raft, state.stopped)),
+                });
+                match (step, state) {
+                    (Step::Entered | Step::Woke, _) => {
+                        if let Some(title) = self.facts().received.remove(thread) {
+                            self.run.record(title);
+                        }
+                    }
+                    (Step::Waits(_) | Step::Left(_), Some(state)) => self.judge(&state.raft),
+                    _ => {}
+                }
+            }
+            small::Event::Sends(message) => {
+                self.judge_message(message);
+                let message = message.clone();
+                self.run.record(Event::Sent { thread, message });
+            }
+            small::Event::AwaitsDatagram { holds_lock: true } => self.record_wait_with_lock(thread),
+            small::Event::AwaitsDatagram { holds_lock: false } => {
+                let text = "waits for a datagram";
+                self.run.record(Event::Note { thread, text });
+            }
+            small::Event::Receives(message) => {
+                let title = match message.cloned() {
+                    Some(message) => Event::Handles { thread, message },
+                    None => {
+                        let text = "a datagram without a message".into();
+                        Event::Receives { thread, text }
+                    }
+                };
+                self.facts().received.insert(thread, title);
+            }
+            small::Event::Plain(raft, messages) => {
+                self.judge(raft);
+                messages.iter().for_each(|it| self.judge_message(it));
+            }
+            small::Event::Note(text) => self.run.record(Event::Note { thread, text }),
+            small::Event::Ends => {}
+        }
+    }
+}
