@@ -73,7 +73,7 @@ ci *ARGS:
 interface:
     .ci/interface
 
-# Build and run the examples outside the checkout, from the packages and from git.
+# Build and run the examples and the small Raft outside the checkout, from the packages and from git.
 installable:
     .ci/installable
 
