@@ -133,10 +133,7 @@ fn hung_files(world: &World) {
     let outside = &mut Outside::claim("caller");
     let blocks = world.choose([false, true]);
     // The callbacks share a turn, which begins at 2 s. A leader waits 1.3 s for one of them.
-    for (command, ends, blocks) in [("a", 3000, false), ("b", 4000, false), ("c", 6000, true)]
-        .into_iter()
-        .take(if blocks { 3 } else { 2 })
-    {
+    for &(command, ends) in [("a", 3000), ("b", 4000)].iter().skip(blocks.into()) {
         let own = node.clone();
         let callback = Responder::call(move |outside: &Outside, _| {
             let outside = &mut outside.again();
