@@ -150,6 +150,10 @@ fn race(cluster: &mut Cluster, role: Role, story: &[Event], calls: &[Call], has_
     });
 
     let node = start(cluster, role, has_timer);
+    // The readers find the follower's committed line, or all wait for the next one.
+    if role == Follower && calls.contains(&NextLine) && cluster.choose(&[false, true]) {
+        node.next_line().expect("a line is committed");
+    }
     happen(cluster, &node, Requests(link));
     for (position, &call) in calls.iter().enumerate() {
         spawn_call(cluster, &node, position, call);
