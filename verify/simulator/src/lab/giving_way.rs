@@ -51,10 +51,22 @@ pub fn every_combination_of_hung_parts(seed: u64) {
 /// Five voters have their files on one hung volume. Two need a snapshot and two are down, so the
 /// leader can commit nothing, and no other node can win. Then a voter with the whole log returns.
 pub fn a_voter_that_returns_ends_the_patience(seed: u64) {
+    voters_return(seed, Part::Works, 1);
+    // With both, the leader commits again, and only its state machine keeps it from answering.
+    voters_return(seed, Part::Hangs, 2);
+}
+
+fn voters_return(seed: u64, state: Part, returning: usize) {
     let (lagging, down) = ([NodeId(2), NodeId(3)], [NodeId(4), NodeId(5)]);
-    let mut run = Run::of(seed, 5, Cell::HUNG_FILES_EVERYWHERE, &lagging);
-    down.iter().for_each(|&id| run.sim.crash(id));
+    let cell = Cell {
+        state,
+        ..Cell::HUNG_FILES_EVERYWHERE
+    };
+    let mut run = Run::of(seed, 5, cell, &lagging);
     run.begin_fault(&lagging);
+    // The state machines get an entry that is still committed.
+    run.pass(1);
+    down.iter().for_each(|&id| run.sim.crash(id));
     run.pass(LONG / 2);
     let terms = run.new_terms_within(LONG / 2);
     assert!(terms <= 2, "the step-downs do not become rarer: {terms}");
@@ -64,7 +76,7 @@ pub fn a_voter_that_returns_ends_the_patience(seed: u64) {
     }
     run.pass(3);
     run.repair(|id| id != FIRST);
-    run.sim.start(down[0]);
+    down[..returning].iter().for_each(|&id| run.sim.start(id));
     assert_eq!(run.expect_answers(SOON, "after the return"), Ok(()));
 }
 

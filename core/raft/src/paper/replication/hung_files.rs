@@ -38,8 +38,8 @@ pub struct StepDowns {
     count: u32,
     /// Whether one was for a follower that waited for the files.
     for_follower: bool,
-    /// How many voters replied when the rule was last applied in the present leadership.
-    replying: Option<usize>,
+    /// How many voters replied when the rule was last applied.
+    replying: usize,
 }
 
 #[doc(hidden)]
@@ -52,19 +52,19 @@ impl Raft {
         past: &mut StepDowns,
     ) {
         let Some(leading) = self.role.leading().filter(|_| hangs.files <= at.now) else {
-            past.replying = None;
             return;
         };
+        // After an election, a voter counts as replying for a while before its first reply.
         let voters = self.members().voters();
-        let replying = voters.filter(|&id| self.replies(id, at.now)).count();
-        if past
-            .replying
-            .replace(replying)
-            .is_some_and(|before| before < replying)
-        {
+        let replying = Vec::from_iter(voters.filter(|&id| self.replies(id, at.now)));
+        let is_heard = |follower: &Progress| follower.heard > leading.elected_at();
+        let has_replied = |&&id: &&NodeId| self.follower(id).is_none_or(is_heard);
+        let certain = replying.iter().filter(has_replied).count();
+        if certain > past.replying {
             // A voter has returned, so the next election may end otherwise.
             past.count = 0;
         }
+        past.replying = past.replying.clamp(certain, replying.len());
         let timeout = self.settings.operation_timeout();
         let doubled = |times: u32| timeout.saturating_mul(2_u32.saturating_pow(times));
         let since = hangs.files.max(leading.elected_at());
@@ -76,7 +76,7 @@ impl Raft {
         } else {
             return;
         }
-        (past.count, past.replying) = (past.count + 1, None);
+        past.count += 1;
     }
 
     /// Gives way for a hung access that is no write of the log, if the other voters are a majority.
