@@ -1,7 +1,8 @@
 //! What the rounds of a benchmark need from a cluster of Biglock or of etcd. Nodes count from 0.
 
+use biglock_launcher::Process;
+
 use super::history::{Election, Leader};
-use crate::support::processes::Process;
 
 /// Writes one value, and returns whether the cluster acknowledged it.
 pub(super) type Write = Box<dyn FnMut() -> bool + Send>;

@@ -7,12 +7,13 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
+use biglock_launcher::{Ports, Process};
 use serde_json::Value;
 use tempfile::TempDir;
 use ureq::Agent;
@@ -21,7 +22,7 @@ use super::cluster::{Cluster, Write};
 use super::history::{Election, Leader, survivors};
 use super::scenario::Scenario;
 use crate::support::nodes::node_folder;
-use crate::support::processes::{Process, free_addresses, spawn};
+use crate::support::processes::spawn;
 use crate::support::stopwatch::{now, pause};
 
 const RETRY: Duration = Duration::from_millis(10);
@@ -49,6 +50,7 @@ pub(super) struct Etcd {
     is_failing_over: Arc<AtomicBool>,
     http: Agent,
     folder: TempDir,
+    _ports: Ports,
 }
 
 impl Etcd {
@@ -59,7 +61,8 @@ impl Etcd {
         scenario: &Scenario,
         folder: TempDir,
     ) -> Result<Etcd, String> {
-        let mut peers = free_addresses(2 * scenario.nodes)?;
+        let ports = Ports::reserve(2 * scenario.nodes).map_err(|why| why.to_string())?;
+        let mut peers = ports.addresses().to_vec();
         let http = Agent::config_builder()
             .proxy(None)
             .timeout_global(Some(REQUEST_TIMEOUT));
@@ -73,6 +76,7 @@ impl Etcd {
             is_failing_over: Arc::default(),
             http: http.build().into(),
             folder,
+            _ports: ports,
         };
         let processes = (0..scenario.nodes).map(|node| etcd.start_node(node));
         etcd.processes = processes.collect::<Result<_, _>>()?;
@@ -101,8 +105,9 @@ impl Etcd {
             .arg("--initial-election-tick-advance=false")
             .arg("--data-dir")
             .arg(node_folder(self.folder.path(), node))
+            .stdout(Stdio::null())
             .stderr(log);
-        Process::run(command, |(): ()| ())
+        Process::start(&mut command).map_err(|why| why.to_string())
     }
 
     fn log(&self, node: usize) -> PathBuf {

@@ -8,6 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use biglock::NodeId;
 use biglock::raft::Change;
+use biglock_launcher::{Ports, Process, address_list, node_arguments};
 use biglock_udp::{Client, ClientConfig, KvClient};
 use tempfile::TempDir;
 
@@ -17,7 +18,7 @@ use super::history::{Election, Event, History, Leader, survivors};
 use super::relay::{Relay, Route};
 use super::scenario::{Network, Scenario, System};
 use crate::support::nodes::node_folder;
-use crate::support::processes::{Process, child_command, free_addresses};
+use crate::support::processes::{self, child_command};
 use crate::support::stopwatch::{Moment, now, pause};
 
 /// An event of a node, and when it arrived.
@@ -34,18 +35,19 @@ pub(super) struct Nodes {
     sender: Sender<Report>,
     reports: Receiver<Report>,
     folder: TempDir,
+    _ports: Ports,
 }
 
 impl Nodes {
     /// Starts the nodes, with their files in `folder`.
     pub(super) fn start(scenario: &Scenario, folder: TempDir) -> Result<Nodes, String> {
         let is_relayed = scenario.network != Network::default();
-        let addresses = free_addresses(2 * scenario.nodes)?;
+        let ports = Ports::reserve(2 * scenario.nodes).map_err(|why| why.to_string())?;
         let route = |pair: &[SocketAddr]| Route {
             listen: pair[0],
             public: pair[usize::from(is_relayed)],
         };
-        let routes: Vec<Route> = addresses.chunks(2).map(route).collect();
+        let routes: Vec<Route> = ports.addresses().chunks(2).map(route).collect();
         let relay = is_relayed.then(|| Relay::start(scenario.network, routes.clone()));
         let (sender, reports) = channel();
         let mut nodes = Nodes {
@@ -58,6 +60,7 @@ impl Nodes {
             sender,
             reports,
             folder,
+            _ports: ports,
         };
         let processes = (0..scenario.nodes).map(|node| nodes.start_node(node));
         nodes.processes = processes.collect::<Result<_, _>>()?;
@@ -81,7 +84,7 @@ impl Nodes {
         };
         let sender = self.sender.clone();
         let port = self.relay.as_ref().map(|relay| relay.open(node));
-        Process::run(command, move |event| {
+        processes::start(command, move |event| {
             // This closure is dropped when the process ends, which closes its public port.
             let _ = &port;
             let _ = sender.send((node, event, now()));
@@ -170,17 +173,13 @@ fn id(node: usize) -> NodeId {
 
 /// Runs a node with the program `biglock`.
 fn program_command(program: &Path, description: &Description) -> Command {
-    let peers = description.peers.iter();
-    let peers: Vec<String> = peers.map(|(id, at)| format!("{}={at}", id.0)).collect();
+    let peers = address_list(description.peers.iter().map(|(id, at)| (id.0, at)));
+    let (NodeId(id), listen) = (id(description.node), description.listen);
     let mut command = Command::new(program);
     command
-        .args(["node", "--events", "--exit-with-stdin"])
-        .arg(format!("--id={}", id(description.node).0))
+        .args(node_arguments(id, listen, &peers, &description.folder))
+        .args(["--events", "--exit-with-stdin"])
         .arg(format!("--cluster={}", description.cluster))
-        .arg(format!("--listen={}", description.listen))
-        .arg(format!("--peers={}", peers.join(",")))
-        .args(description.scenario.timeouts.flags())
-        .arg("--data")
-        .arg(&description.folder);
+        .args(description.scenario.timeouts.flags());
     command
 }

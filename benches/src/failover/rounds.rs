@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use biglock_launcher::Signal;
 use tempfile::TempDir;
 
 use super::cluster::Cluster;
@@ -11,7 +12,7 @@ use super::history::Leader;
 use super::nodes::Nodes;
 use super::scenario::{Failure, Samples, Scenario, System};
 use super::writer::{Acknowledged, Writer};
-use crate::support::processes::{Signal, check_signals};
+use crate::support::processes::check_signals;
 use crate::support::results::{add, nanos};
 use crate::support::stopwatch::{Moment, now, pause};
 
@@ -94,6 +95,15 @@ impl Rounds {
         self.healthy_leader().map(drop)
     }
 
+    fn signal(&mut self, leader: Leader, signal: Signal) -> Result<(), String> {
+        let process = self.cluster.process(leader.node);
+        if let Some(status) = process.ended() {
+            return Err(format!("the process of a node has ended: {status}"));
+        }
+        let sent = process.signal(signal);
+        sent.map_err(|why| format!("cannot send a signal to a node: {why}"))
+    }
+
     /// Lets the leader fail at a random moment. When the client writes again, the node returns.
     ///
     /// # Errors
@@ -102,12 +112,9 @@ impl Rounds {
         let leader = self.stable_leader()?;
         let failed = now();
         match self.scenario.failure {
-            Failure::Killed => self.cluster.process(leader.node).signal(Signal::Kill)?,
-            Failure::Silent => self.cluster.process(leader.node).signal(Signal::Stop)?,
-            Failure::Terminated => self
-                .cluster
-                .process(leader.node)
-                .signal(Signal::Terminate)?,
+            Failure::Killed => self.signal(leader, Signal::KILL)?,
+            Failure::Silent => self.signal(leader, Signal::STOP)?,
+            Failure::Terminated => self.signal(leader, Signal::TERM)?,
             Failure::Removed => self.cluster.set_member(leader.node, false)?,
         }
         self.term = await_leader(&mut *self.cluster, &self.scenario, Some(leader))?.term;
@@ -115,7 +122,7 @@ impl Rounds {
         self.counted = now();
         match self.scenario.failure {
             Failure::Killed | Failure::Terminated => self.cluster.restart(leader.node)?,
-            Failure::Silent => self.cluster.process(leader.node).signal(Signal::Continue)?,
+            Failure::Silent => self.signal(leader, Signal::CONT)?,
             Failure::Removed => self.cluster.set_member(leader.node, true)?,
         }
         add(&mut self.samples.outages, outage);

@@ -9,11 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use biglock::{NodeId, Status};
+use biglock_launcher::Process;
 use tempfile::TempDir;
 
 use super::member::{Member, NODES, Order, POLL, Report};
 use crate::support::nodes::node_folder;
-use crate::support::processes::Process;
+use crate::support::processes::{self, child_command};
 use crate::support::stopwatch::{Moment, now, pause};
 
 /// A cluster on loopback, with its files in a temporary folder.
@@ -130,7 +131,7 @@ impl Cluster {
     fn introduce(&mut self, node: usize) {
         let address = |node: &Running| (node.member.id, node.member.listen);
         let all = self.nodes.iter().map(address).collect();
-        self.nodes[node].process.order(&Order::Start(all));
+        processes::order(&mut self.nodes[node].process, &Order::Start(all));
     }
 
     /// Ends the process of a node, and deletes its files.
@@ -168,7 +169,7 @@ impl Cluster {
 
     fn order_all(&mut self, order: &Order) {
         for node in &mut self.nodes {
-            node.process.order(order);
+            processes::order(&mut node.process, order);
         }
     }
 
@@ -284,10 +285,11 @@ impl Running {
     fn start(mut member: Member) -> Running {
         let seen = Arc::new(Mutex::new(Seen::default()));
         let (all, (ready, address)) = (seen.clone(), channel());
-        let process = Process::start(&member, move |report| match report {
+        let process = processes::start(child_command(&member), move |report| match report {
             Report::Ready(address) => drop(ready.send(address)),
             report => lock(&all).add(report),
         });
+        let process = process.expect("a process");
         member.listen = address.recv().expect("the node is ready");
         Running {
             member,

@@ -38,6 +38,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("net-udp", &["biglock"]),
     ("verify/doubles", &["biglock"]),
+    ("verify/launcher", &[]),
     ("verify/report", &["biglock-suggestions"]),
     ("verify/spec", &["biglock", "biglock-verify-report"]),
     ("verify/simulator", &["biglock", "biglock-spec"]),

@@ -1,0 +1,15 @@
+#![doc = include_str!("../README.md")]
+
+mod arguments;
+mod lines;
+mod ports;
+mod process;
+mod signal;
+#[cfg(test)]
+mod tests;
+
+pub use arguments::{address_list, node_arguments};
+pub use lines::Lines;
+pub use ports::Ports;
+pub use process::Process;
+pub use signal::{Signal, send_signal};

@@ -1,0 +1,107 @@
+//! A child process that does not outlive its owner.
+
+use std::io::{self, Write};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::thread::JoinHandle;
+
+use crate::lines::{Lines, read_lines};
+use crate::signal::{Signal, send_signal};
+
+/// A child. Dropping it [ends](Process::end) the process.
+///
+/// Its standard input is a pipe, so a node with `--exit-with-stdin` also ends if this program is
+/// killed.
+pub struct Process {
+    child: Child,
+    /// Once this is known, the id may belong to another process.
+    status: Option<ExitStatus>,
+    reader: Option<JoinHandle<()>>,
+}
+
+impl Process {
+    /// Starts a child whose output goes where `command` says. An error names the program.
+    pub fn start(command: &mut Command) -> io::Result<Process> {
+        let child = command.stdin(Stdio::piped()).spawn().map_err(|why| {
+            let program = command.get_program().display();
+            io::Error::new(why.kind(), format!("cannot start {program}: {why}"))
+        })?;
+        Ok(Process {
+            child,
+            status: None,
+            reader: None,
+        })
+    }
+
+    /// Starts a child, and a thread that passes each line of its standard output to `on_line`. The
+    /// thread drops `on_line` as soon as that output ends.
+    pub fn with_reader(
+        command: &mut Command,
+        on_line: impl FnMut(String) + Send + 'static,
+    ) -> io::Result<Process> {
+        let mut process = Process::start(command.stdout(Stdio::piped()))?;
+        let stdout = process.child.stdout.take().expect("a pipe");
+        process.reader = Some(read_lines(stdout, on_line)?);
+        Ok(process)
+    }
+
+    /// Starts a child. Returns it with its standard output and its standard error.
+    pub fn with_lines(command: &mut Command) -> io::Result<(Process, Lines, Lines)> {
+        let mut process = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()))?;
+        let stdout = Lines::of(process.child.stdout.take().expect("a pipe"))?;
+        let stderr = Lines::of(process.child.stderr.take().expect("a pipe"))?;
+        Ok((process, stdout, stderr))
+    }
+
+    /// The id that the system gave it.
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Writes to its standard input. Fails if either side has closed that.
+    pub fn write_stdin(&mut self, text: &str) -> io::Result<()> {
+        let stdin = self.child.stdin.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
+        stdin.write_all(text.as_bytes())
+    }
+
+    /// Closes its standard input.
+    pub fn close_stdin(&mut self) {
+        self.child.stdin = None;
+    }
+
+    /// Sends a signal, and does not wait. Fails if an earlier call has seen the child end, and on a
+    /// system without signals.
+    pub fn signal(&self, signal: Signal) -> io::Result<()> {
+        match self.status {
+            Some(status) => Err(io::Error::other(format!("the process has ended: {status}"))),
+            None => send_signal(self.id(), signal),
+        }
+    }
+
+    /// How the child ended. `None` while it runs.
+    pub fn ended(&mut self) -> Option<ExitStatus> {
+        self.status = self.child.try_wait().expect("the process is a child");
+        self.status
+    }
+
+    /// Closes the standard input. Waits until the child has released its sockets and its files, and
+    /// until its [reader](Process::with_reader) has passed on all lines.
+    pub fn wait(&mut self) -> io::Result<ExitStatus> {
+        let status = *self.status.insert(self.child.wait()?);
+        if let Some(reader) = self.reader.take() {
+            let _ = reader.join();
+        }
+        Ok(status)
+    }
+
+    /// Kills the child if it runs, and [waits](Process::wait).
+    pub fn end(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.wait();
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
