@@ -121,19 +121,7 @@ impl fmt::Debug for KvStore {
 impl StateMachine for KvStore {
     fn apply(&mut self, _: Applied, command: &[u8]) -> Bytes {
         let reply = match Command::decode(command) {
-            Ok(command) => {
-                let mut state = self.state();
-                let mut value = state.get(command.key()).cloned();
-                let reply = command.run(&mut value);
-                // Other replies mean that nothing has changed.
-                if reply == Reply::Done {
-                    match value {
-                        Some(value) => state.insert(command.key().into(), value),
-                        None => state.remove(command.key()),
-                    };
-                }
-                reply
-            }
+            Ok(command) => run(&command, &mut self.state()),
             Err(_) => Reply::Malformed,
         };
         codec::encode(&reply).into()
@@ -171,6 +159,29 @@ impl StateMachine for KvStore {
         drop(old);
         Ok(())
     }
+}
+
+/// Runs a command. One that changes nothing copies no part that a frozen state shares.
+fn run(command: &Command, map: &mut Map) -> Reply {
+    // An append to a clone of the value would copy it.
+    if let Command::Append { key, value: end } = command
+        && !end.is_empty()
+        && let Some(value) = map.get_mut(key.as_str())
+    {
+        command::extend(value, end);
+        return Reply::Done;
+    }
+    let old = map.get(command.key());
+    let mut new = old.cloned();
+    let reply = command.run(&mut new);
+    // The addresses come first, so that a value which the command left alone is not read.
+    let is_same = |old: &[u8], new: &[u8]| std::ptr::eq(old, new) || old == new;
+    match new {
+        Some(new) if old.is_some_and(|old| is_same(old, &new)) => None,
+        Some(new) => map.insert(command.key().into(), new),
+        None => map.remove(command.key()),
+    };
+    reply
 }
 
 /// The maximum size of a page with several keys, in bytes.

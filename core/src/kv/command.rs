@@ -1,6 +1,6 @@
 //! The commands and replies of the store, and their encoding.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -17,6 +17,9 @@ pub enum Command {
     Put { key: String, value: Bytes },
     /// Appends to the value; a missing key counts as empty. Running it twice differs from running
     /// it once, so send it through a client session if you retry it.
+    ///
+    /// The value grows in place, with up to a quarter of its length to spare. It is copied once if
+    /// a snapshot in progress or a result of [`KvStore::get`](super::KvStore::get) shares it.
     Append { key: String, value: Bytes },
     /// Removes the key, if it exists.
     Delete { key: String },
@@ -94,10 +97,7 @@ impl Command {
     pub fn run(&self, value: &mut Option<Bytes>) -> Reply {
         match self {
             Command::Put { value: new, .. } => *value = Some(new.clone()),
-            Command::Append { value: end, .. } => {
-                let start = value.as_deref().unwrap_or_default();
-                *value = Some([start, end].concat().into());
-            }
+            Command::Append { value: end, .. } => extend(value.get_or_insert_default(), end),
             Command::Delete { .. } => *value = None,
             Command::CompareAndSwap { expected, new, .. } if value == expected => {
                 *value = Some(new.clone());
@@ -107,6 +107,26 @@ impl Command {
         }
         Reply::Done
     }
+}
+
+/// Appends in place, unless the value is shared or has no room.
+pub(super) fn extend(value: &mut Bytes, end: &[u8]) {
+    if end.is_empty() {
+        return;
+    }
+    // `BytesMut` would double the capacity, and so perhaps the memory of the whole store.
+    let with_room = |start: &[u8]| {
+        let mut buffer = BytesMut::with_capacity(start.len() + start.len() / 4 + end.len());
+        buffer.extend_from_slice(start);
+        buffer
+    };
+    let mut buffer = match std::mem::take(value).try_into_mut() {
+        Ok(buffer) if buffer.capacity() - buffer.len() >= end.len() => buffer,
+        Ok(full) => with_room(&full),
+        Err(shared) => with_room(&shared),
+    };
+    buffer.extend_from_slice(end);
+    *value = buffer.freeze();
 }
 
 /// The bytes to propose: `node.propose(command)`.

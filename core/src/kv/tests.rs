@@ -1,5 +1,7 @@
 //! The store without a node: the effect of each command, the encoding, and the snapshots.
 
+mod costs;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{self, Write};
