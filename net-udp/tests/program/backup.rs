@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Output, Stdio};
 
-use rustix::process::Signal;
+use biglock_launcher::Signal;
 use serde_json::Value;
 
 use crate::cluster::Cluster;

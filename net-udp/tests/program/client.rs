@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::UdpSocket;
 
-use rustix::process::Signal;
+use biglock_launcher::Signal;
 
 use crate::cluster::{Cluster, Silent};
 use crate::process::{Program, biglock, run, run_until};

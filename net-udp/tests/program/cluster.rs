@@ -1,16 +1,13 @@
 //! A cluster of processes.
 
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
-use std::ops::Range;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::net::UdpSocket;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
+use biglock_launcher::{Ports, address_list, node_arguments};
 use tempfile::TempDir;
 
 use crate::process::{Ended, Program, biglock, run};
-
-/// The ports of the nodes. No system assigns them to a socket that asks for any port, so they stay
-/// free until their node starts, and while it restarts.
-const PORTS: Range<u16> = 20_000..30_000;
 
 /// With the default timeouts, a busy machine causes elections and refused transfers.
 pub const PATIENT: [&str; 2] = [
@@ -18,18 +15,12 @@ pub const PATIENT: [&str; 2] = [
     "--election-timeout-max-ms=1000",
 ];
 
-/// Finds a free UDP port. A listener on the TCP port with the same number keeps other tests from
-/// choosing it, also those of another process.
-fn reserve_port() -> TcpListener {
-    static TRIED: AtomicUsize = AtomicUsize::new(0);
-    let reserve = |_| {
-        let next = std::process::id() as usize * 499 + TRIED.fetch_add(1, Ordering::Relaxed);
-        let port = PORTS.start + (next % PORTS.len()) as u16;
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
-        UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
-        Some(listener)
-    };
-    PORTS.into_iter().find_map(reserve).expect("a free port")
+/// A command that runs a node with durable storage, which prints its events.
+pub fn node_command(id: usize, listen: &str, peers: &str, data: &Path) -> Command {
+    let mut command = biglock(&[]);
+    command.args(node_arguments(id, listen, peers, data));
+    command.arg("--events");
+    command
 }
 
 /// Nodes with durable storage, in a temporary folder.
@@ -37,19 +28,18 @@ pub struct Cluster {
     pub nodes: Vec<Program>,
     pub addresses: Vec<String>,
     pub folder: TempDir,
-    _reserved: Vec<TcpListener>,
+    _ports: Ports,
 }
 
 impl Cluster {
     /// Reserves addresses for this number of nodes.
     pub fn reserve(count: usize) -> Cluster {
-        let reserved = Vec::from_iter((0..count).map(|_| reserve_port()));
-        let address = |port: &TcpListener| port.local_addr().expect("an address").to_string();
+        let ports = Ports::reserve(count).expect("free ports");
         Cluster {
             nodes: Vec::new(),
-            addresses: reserved.iter().map(address).collect(),
+            addresses: ports.addresses().iter().map(ToString::to_string).collect(),
             folder: tempfile::tempdir().expect("a folder"),
-            _reserved: reserved,
+            _ports: ports,
         }
     }
 
@@ -65,23 +55,20 @@ impl Cluster {
 
     /// Starts a node whose peers are the first `count` nodes.
     pub fn node(&self, id: usize, count: usize, args: &[&str]) -> Program {
-        let mut command = biglock(&["node", "--events"]);
-        command
-            .arg(format!("--id={id}"))
-            .arg(format!("--listen={}", self.addresses[id - 1]))
-            .arg(format!("--peers={}", self.servers(count)))
-            .arg("--data")
-            .arg(self.folder.path().join(id.to_string()))
-            .args(args);
-        let node = Program::start(&mut command);
-        node.line(&["started"]);
-        node
+        Program::start_node(self.command(id, &self.servers(count)).args(args))
+    }
+
+    /// A command that runs a node at its address and in its folder.
+    pub fn command(&self, id: usize, peers: &str) -> Command {
+        node_command(id, &self.addresses[id - 1], peers, &self.data(id))
+    }
+
+    pub fn data(&self, id: usize) -> PathBuf {
+        self.folder.path().join(id.to_string())
     }
 
     pub fn servers(&self, count: usize) -> String {
-        let named = (1..).zip(&self.addresses[..count]);
-        let named: Vec<String> = named.map(|(id, at)| format!("{id}={at}")).collect();
-        named.join(",")
+        address_list((1..).zip(&self.addresses[..count]))
     }
 
     pub fn run(&self, args: &[&str]) -> Ended {
@@ -112,11 +99,11 @@ impl Silent {
         for id in ids {
             let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
             let address = socket.local_addr().expect("an address");
-            peers.push(format!("{id}={address}"));
+            peers.push((id, address));
             sockets.push(socket);
         }
         Silent {
-            peers: peers.join(","),
+            peers: address_list(peers),
             _sockets: sockets,
         }
     }

@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::Signal;
+use biglock_launcher::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 

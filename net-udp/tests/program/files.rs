@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use rustix::process::Signal;
+use biglock_launcher::Signal;
 
 use crate::cluster::Cluster;
 use crate::process::{Program, biglock, run};

@@ -1,7 +1,7 @@
 //! Host names in place of IP addresses.
 
 use crate::cluster::Cluster;
-use crate::process::{Program, biglock, run, status};
+use crate::process::{Program, run, status};
 
 /// The address with the name of its host.
 fn named(address: &str) -> String {
@@ -11,27 +11,10 @@ fn named(address: &str) -> String {
 #[test]
 fn nodes_and_clients_accept_host_names() {
     let reserved = Cluster::reserve(4);
-    let (addresses, folder) = (&reserved.addresses, &reserved.folder);
-    let list = || {
-        let entries = (1..).zip(&addresses[..3]);
-        let entries = entries.map(|(id, at)| format!("{id}={}", named(at)));
-        entries.collect::<Vec<_>>().join(",")
-    };
-    let start = |id: usize, args: &[&str]| {
-        let mut command = biglock(&["node", "--events"]);
-        command
-            .arg(format!("--id={id}"))
-            .arg(format!("--listen={}", addresses[id - 1]))
-            .arg(format!("--peers={}", list()))
-            .arg("--data")
-            .arg(folder.path().join(id.to_string()))
-            .args(args);
-        let node = Program::start(&mut command);
-        node.line(&["started"]);
-        node
-    };
+    let (addresses, list) = (&reserved.addresses, named(&reserved.servers(3)));
+    let start = |id, args: &[&str]| Program::start_node(reserved.command(id, &list).args(args));
     let _nodes = [1, 2, 3].map(|id| start(id, &[]));
-    let servers = format!("--servers={}", list());
+    let servers = format!("--servers={list}");
     let ask = |args: &[&str]| {
         let ended = run(&[args, &[&servers, "--timeout-ms=30000"]].concat());
         ended.succeeded();

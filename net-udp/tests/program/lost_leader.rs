@@ -1,7 +1,7 @@
 //! The end of a leader's process. The election timeouts of the other nodes are longer than this
 //! test waits, so only a node that learns of the end can succeed the leader.
 
-use rustix::process::Signal;
+use biglock_launcher::Signal;
 use serde_json::Value;
 
 use crate::cluster::Cluster;

@@ -4,11 +4,11 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use biglock_doubles::udp::FakeServer;
-use rustix::process::Signal;
+use biglock_launcher::Signal;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, node_command};
 use crate::identity::registered;
-use crate::process::{Program, biglock, run, run_until, until};
+use crate::process::{Program, run, run_until, until};
 
 fn kill(node: Program) {
     node.signal(Signal::KILL);
@@ -36,14 +36,8 @@ fn a_founder_moves_to_another_address() {
     cluster.expect(&["put", "a", "2"], "");
 
     kill(cluster.nodes.remove(2));
-    let mut three = biglock(&["node", "--events", "--id=3"]);
-    three
-        .arg(format!("--listen={new}"))
-        .arg(format!("--peers={}", cluster.servers(3)))
-        .arg("--data")
-        .arg(cluster.folder.path().join("3"));
-    let three = Program::start(&mut three);
-    three.line(&["started"]);
+    let mut three = node_command(3, &new, &cluster.servers(3), &cluster.data(3));
+    let _three = Program::start_node(&mut three);
     let at = |id: usize| (id, cluster.addresses[id - 1].as_str());
     let [one, two] = [at(1), at(2)];
     // Each of the others needs the moved node for a majority, the first one also after a restart.

@@ -7,8 +7,8 @@ use std::process::Command;
 
 use biglock::raft::{Body, Chunk, HeartbeatRound, Members, Position, SnapshotHead};
 use biglock::{Message, NodeId, Term, Time};
+use biglock_launcher::Signal;
 use biglock_udp::codec;
-use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, Silent};

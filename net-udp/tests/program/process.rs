@@ -1,22 +1,20 @@
 //! Runs the program as a child process, and kills it if a test fails.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use biglock_launcher::{Lines, Process, Signal, send_signal};
+use rustix::process::{Pid, test_kill_process};
 
 /// The limit for every wait. It is longer than any step takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running program.
 pub struct Program {
-    child: Child,
-    stdout: Receiver<String>,
-    stderr: Receiver<String>,
+    process: Process,
+    stdout: Lines,
+    stderr: Lines,
 }
 
 /// The exit status of a program, and its output that no test has read yet.
@@ -36,60 +34,58 @@ pub fn biglock(args: &[&str]) -> Command {
 
 impl Program {
     pub fn start(command: &mut Command) -> Program {
-        let mut child = command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the program starts");
-        let stdout = lines_of(child.stdout.take().expect("piped"));
-        let stderr = lines_of(child.stderr.take().expect("piped"));
+        let (process, stdout, stderr) = Process::with_lines(command).expect("the program starts");
         Program {
-            child,
+            process,
             stdout,
             stderr,
         }
     }
 
+    /// Starts a node that has the flag `--events`, and waits until it listens.
+    pub fn start_node(command: &mut Command) -> Program {
+        let node = Program::start(command);
+        node.line(&["started"]);
+        node
+    }
+
     /// The next line of standard output that contains all of `words`.
     pub fn line(&self, words: &[&str]) -> String {
-        find(&self.stdout, words)
+        self.stdout.find(words, TIMEOUT).1
     }
 
     /// The next line of standard error that contains all of `words`.
     pub fn error_line(&self, words: &[&str]) -> String {
-        find(&self.stderr, words)
+        self.stderr.find(words, TIMEOUT).1
     }
 
     /// All lines of standard error before the next one that contains all of `words`.
     pub fn error_lines_until(&self, words: &[&str]) -> Vec<String> {
-        find_after(&self.stderr, words).0
+        self.stderr.find(words, TIMEOUT).0
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill(self.child.id(), signal);
+        self.process.signal(signal).expect("the process exists");
     }
 
     pub fn is_running(&mut self) -> bool {
-        let status = self.child.try_wait().expect("the process is a child");
-        status.is_none()
+        self.process.ended().is_none()
     }
 
     pub fn write_stdin(&mut self, text: &str) {
-        let stdin = self.child.stdin.as_mut().expect("it is open");
-        stdin.write_all(text.as_bytes()).expect("the program runs");
+        self.process.write_stdin(text).expect("the program runs");
     }
 
     pub fn close_stdin(&mut self) {
-        self.child.stdin = None;
+        self.process.close_stdin();
     }
 
     /// Waits until the program exits by itself.
     pub fn ended(mut self) -> Ended {
         // Both pipes end when the process exits, so the wait that follows is short.
-        let stdout = rest(&self.stdout);
-        let stderr = rest(&self.stderr);
-        let status = self.child.wait().expect("the process is a child");
+        let stdout = self.stdout.rest(TIMEOUT);
+        let stderr = self.stderr.rest(TIMEOUT);
+        let status = self.process.wait().expect("the process is a child");
         Ended {
             status,
             stdout,
@@ -126,13 +122,6 @@ impl Ended {
     }
 }
 
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// Runs the program until it exits.
 pub fn run(args: &[&str]) -> Ended {
     Program::start(&mut biglock(args)).ended()
@@ -153,7 +142,7 @@ pub fn status(args: &[&str]) -> Ended {
 }
 
 pub fn kill(pid: u32, signal: Signal) {
-    kill_process(name(pid), signal).expect("the process exists");
+    send_signal(pid, signal).expect("the process exists");
 }
 
 /// Waits until none of these processes is running.
@@ -179,56 +168,6 @@ pub fn until(mut condition: impl FnMut() -> bool) {
 fn runs(pid: u32) -> bool {
     match fs::read_to_string(format!("/proc/{pid}/stat")) {
         Ok(stat) => !stat.contains(") Z "),
-        Err(_) => test_kill_process(name(pid)).is_ok(),
-    }
-}
-
-fn name(pid: u32) -> Pid {
-    let pid = i32::try_from(pid).ok();
-    pid.and_then(Pid::from_raw).expect("a process number")
-}
-
-fn lines_of(pipe: impl Read + Send + 'static) -> Receiver<String> {
-    let (send, lines): (Sender<String>, _) = crossbeam_channel::unbounded();
-    thread::Builder::new()
-        .spawn(move || {
-            for line in BufReader::new(pipe).lines().map_while(Result::ok) {
-                if send.send(line).is_err() {
-                    break;
-                }
-            }
-        })
-        .expect("the system gives threads");
-    lines
-}
-
-fn find(lines: &Receiver<String>, words: &[&str]) -> String {
-    find_after(lines, words).1
-}
-
-/// The next line that contains all of `words`, and the lines before it.
-fn find_after(lines: &Receiver<String>, words: &[&str]) -> (Vec<String>, String) {
-    let late = crossbeam_channel::after(TIMEOUT);
-    let mut before = Vec::new();
-    loop {
-        crossbeam_channel::select! {
-            recv(lines) -> line => match line {
-                Ok(line) if words.iter().all(|word| line.contains(word)) => return (before, line),
-                Ok(line) => before.push(line),
-                Err(_) => panic!("it ended without {words:?}, after {before:#?}"),
-            },
-            recv(late) -> _ => panic!("timeout: no line with {words:?}, after {before:#?}"),
-        }
-    }
-}
-
-fn rest(lines: &Receiver<String>) -> String {
-    let mut text = String::new();
-    loop {
-        match lines.recv_timeout(TIMEOUT) {
-            Ok(line) => text += &(line + "\n"),
-            Err(RecvTimeoutError::Disconnected) => return text,
-            Err(RecvTimeoutError::Timeout) => panic!("timeout: it did not exit; it wrote {text}"),
-        }
+        Err(_) => Pid::from_raw(pid.cast_signed()).is_some_and(|id| test_kill_process(id).is_ok()),
     }
 }

@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use rustix::process::Signal;
+use biglock_launcher::Signal;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, node_command};
 use crate::process::{Ended, Program, biglock, run};
 
 fn recover(id: usize, from: &Path, into: &Path) -> Ended {
@@ -58,17 +58,8 @@ fn one_survivor_continues_and_new_nodes_join_it() {
     recover(2, &new, &old.join("again")).failed_with(&["the only member already"]);
 
     let node = |id: usize, folder: &Path, args: &[&str]| {
-        let mut command = biglock(&["node", "--events"]);
-        command
-            .arg(format!("--id={id}"))
-            .arg(format!("--listen={}", cluster.addresses[id - 1]))
-            .arg(format!("--peers=2={}", cluster.addresses[1]))
-            .arg("--data")
-            .arg(folder)
-            .args(args);
-        let node = Program::start(&mut command);
-        node.line(&["started"]);
-        node
+        let peers = format!("2={}", cluster.addresses[1]);
+        Program::start_node(node_command(id, &cluster.addresses[id - 1], &peers, folder).args(args))
     };
     let _survivor = node(2, &new, &[]);
     assert_eq!(run(&["get", "fruit", &two]).stdout, "apple tree\n");

@@ -3,22 +3,12 @@
 use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::process::{Child, Command};
+use std::process::Command;
 
-use rustix::process::Signal;
+use biglock_launcher::{Process, Signal};
 
 use crate::cluster::Cluster;
-use crate::process::{Program, biglock, kill, run, until};
-
-/// Kills the process if a test fails.
-struct Guard(Child);
-
-impl Drop for Guard {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+use crate::process::{Program, biglock, run, until};
 
 /// The arguments of the only node of a cluster, and the flag for its clients.
 fn single_node() -> ([String; 6], String) {
@@ -42,13 +32,12 @@ fn a_node_serves_and_stops_while_its_output_is_full() {
     let (node, servers) = single_node();
     let mut command = biglock(&[]);
     command.args(node).env("RUST_LOG", "debug");
-    let node = command.stdout(end()).stderr(end()).spawn();
-    let Guard(node) = &mut Guard(node.expect("the program starts"));
+    let mut node = Process::start(command.stdout(end()).stderr(end())).expect("the program starts");
 
     run(&["put", "key", "value", &servers, "--timeout-ms=30000"]).succeeded();
-    kill(node.id(), Signal::QUIT);
-    kill(node.id(), Signal::TERM);
-    until(|| node.try_wait().expect("a child").is_some());
+    node.signal(Signal::QUIT).expect("it runs");
+    node.signal(Signal::TERM).expect("it runs");
+    until(|| node.ended().is_some());
     assert!(node.wait().expect("a child").success());
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use rustix::process::Signal;
+use biglock_launcher::Signal;
 
 use crate::process::{Program, biglock, until};
 

@@ -2,40 +2,22 @@
 //! manipulated trace is refused.
 
 use std::fs;
-use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use biglock_launcher::Signal;
 use biglock_verify::spec::trace::{Summary, check, check_files};
-use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::process::{Program, biglock, run};
+use crate::cluster::Cluster;
+use crate::process::{Program, run};
 
 /// Three nodes, each with durable storage and a trace file.
-struct Cluster {
-    folder: tempfile::TempDir,
-    addrs: Vec<String>,
-}
+struct Traced(Cluster);
 
-impl Cluster {
-    fn new() -> Cluster {
-        // These ports are free now. Other programs do not request them by number.
-        let sockets: Vec<UdpSocket> = (0..3)
-            .map(|_| UdpSocket::bind("127.0.0.1:0").expect("a port"))
-            .collect();
-        let addr = |socket: &UdpSocket| socket.local_addr().expect("bound").to_string();
-        Cluster {
-            folder: tempfile::tempdir().expect("a folder"),
-            addrs: sockets.iter().map(addr).collect(),
-        }
-    }
-
-    fn servers(&self) -> String {
-        let named = (1..)
-            .zip(&self.addrs)
-            .map(|(id, addr)| format!("{id}={addr}"));
-        named.collect::<Vec<_>>().join(",")
+impl Traced {
+    fn new() -> Traced {
+        Traced(Cluster::reserve(3))
     }
 
     fn start(&self, id: usize) -> Program {
@@ -44,20 +26,11 @@ impl Cluster {
     }
 
     fn command(&self, id: usize) -> Command {
-        let (id_flag, listen) = (
-            format!("--id={id}"),
-            format!("--listen={}", self.addrs[id - 1]),
-        );
-        let mut command = biglock(&["node", &id_flag, &listen, "--events"]);
-        command.arg("--peers").arg(self.servers());
-        command
-            .arg("--data")
-            .arg(self.folder.path().join(format!("data-{id}")));
-        command
+        self.0.command(id, &self.0.servers(3))
     }
 
     fn trace(&self, id: usize) -> PathBuf {
-        self.folder.path().join(format!("{id}.trace"))
+        self.0.folder.path().join(format!("{id}.trace"))
     }
 
     fn traces(&self) -> Vec<PathBuf> {
@@ -65,7 +38,7 @@ impl Cluster {
     }
 
     fn put(&self, value: &str) {
-        run(&["put", "--servers", &self.servers(), "fruit", value]).succeeded();
+        run(&["put", "--servers", &self.0.servers(3), "fruit", value]).succeeded();
     }
 }
 
@@ -82,7 +55,7 @@ fn times(summary: &Summary, action: &str) -> u64 {
 
 #[test]
 fn the_trace_of_a_real_cluster_conforms_to_the_specification() {
-    let cluster = Cluster::new();
+    let cluster = Traced::new();
     let mut nodes: Vec<Program> = (1..=3).map(|id| cluster.start(id)).collect();
     cluster.put("apple");
     // Node 1 may be the leader or a follower. It is killed and restarted.
@@ -124,7 +97,7 @@ fn the_trace_of_a_real_cluster_conforms_to_the_specification() {
 /// voted for it. If it voted, its loaded state shows that, and nothing has to be assumed.
 #[test]
 fn a_node_that_ran_without_a_trace_is_named_and_no_check_fails() {
-    let cluster = Cluster::new();
+    let cluster = Traced::new();
     let untraced = Program::start(&mut cluster.command(1));
     let second = cluster.start(2);
     cluster.put("apple");
@@ -187,7 +160,7 @@ fn assert_contains(text: &str, sentence: &str) {
 
 #[test]
 fn traces_that_violate_the_specification_are_refused() {
-    let cluster = Cluster::new();
+    let cluster = Traced::new();
     let nodes: Vec<Program> = (1..=3).map(|id| cluster.start(id)).collect();
     for value in ["apple", "pear", "plum"] {
         cluster.put(value);

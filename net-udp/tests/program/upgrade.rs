@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use biglock::Clock;
-use rustix::process::Signal;
+use biglock_launcher::Signal;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, PATIENT};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use rustix::process::Signal;
+use biglock_launcher::Signal;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -32,14 +32,9 @@ fn a_node_warns_with_events_and_with_a_filter_for_other_targets() {
         let cluster = Cluster::reserve(2);
         let keys = doubtful_keys(&cluster);
         let start = |id: usize| {
-            let mut command = biglock(&["node", "--events", &keys]);
-            command
-                .arg(format!("--id={id}"))
-                .args(["--listen", &cluster.addresses[id - 1]])
-                .args(["--peers", &cluster.servers(2), "--data"])
-                .arg(cluster.folder.path().join(id.to_string()))
-                .envs(filter.map(|filter| ("RUST_LOG", filter)));
-            Program::start(&mut command)
+            let mut command = cluster.command(id, &cluster.servers(2));
+            command.envs(filter.map(|filter| ("RUST_LOG", filter)));
+            Program::start(command.arg(&keys))
         };
         let nodes = [1, 2].map(start);
         let mut lines = nodes[1].error_lines_until(&["chmod 600"]);

@@ -5,15 +5,16 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use biglock::{NodeId, Status};
+use biglock_launcher::{Process, Signal, address_list, node_arguments};
 use biglock_udp::query_status;
 use fastrand::Rng;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use super::damage::Damage;
 use super::disk::{Disk, Disks};
@@ -51,7 +52,7 @@ pub struct Cluster {
 struct Node {
     host: Namespace,
     disk: Disk,
-    process: Option<Child>,
+    process: Option<Process>,
     /// Whether it joined later. It was started with these peers.
     joined: Option<String>,
     /// Whether its process may end by itself, because its disk is full.
@@ -139,7 +140,8 @@ impl Cluster {
         let node = self.nodes.get_mut(&id).context("no such node")?;
         if let Some(process) = &node.process {
             let until = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-            waitid(WaitId::Pid(Pid::from_child(process)), until)?;
+            let pid = Pid::from_raw(process.id().cast_signed()).context("no such process")?;
+            waitid(WaitId::Pid(pid), until)?;
         }
         change(node).and(self.signal(id, Signal::CONT))
     }
@@ -192,19 +194,14 @@ impl Cluster {
         };
         // If this program is killed, even a stopped node ends.
         command.args(["--pdeathsig", "KILL"]).arg(&self.program);
+        let (listen, founders) = (HostId(id).node(), addresses(1..=self.founders));
+        let peers = node.joined.as_ref().unwrap_or(&founders);
         command
-            .arg("node")
-            .arg(format!("--id={id}"))
+            .args(node_arguments(id, listen, peers, &node.disk.data()))
             .arg(format!("--cluster={CLUSTER}"))
-            .arg(format!("--listen={}", HostId(id).node()))
             .arg(format!("--seed={seed}"))
-            .arg("--data")
-            .arg(node.disk.data())
-            .arg("--exit-with-stdin");
-        match &node.joined {
-            Some(peers) => command.arg(format!("--peers={peers}")).arg("--join"),
-            None => command.arg(format!("--peers={}", addresses(1..=self.founders))),
-        };
+            .arg("--exit-with-stdin")
+            .args(node.joined.is_some().then_some("--join"));
         if self.trace {
             let file = self.logs.join(format!("trace-{id}.jsonl"));
             command.arg("--trace").arg(file);
@@ -214,12 +211,11 @@ impl Cluster {
             .append(true)
             .open(log_of(&self.logs, id))?;
         command
-            .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log)
             // Ctrl-C in the terminal ends only this program, which then ends the nodes.
             .process_group(0);
-        let process = node.host.visit(|| command.spawn())?;
+        let process = node.host.visit(|| Process::start(&mut command))?;
         node.process = Some(process.context("cannot start a node")?);
         Ok(())
     }
@@ -228,7 +224,7 @@ impl Cluster {
     pub fn kill(&mut self, id: u8) -> anyhow::Result<()> {
         let node = self.nodes.get_mut(&id).context("no such node")?;
         if let Some(mut process) = node.process.take() {
-            process.kill()?;
+            process.signal(Signal::KILL)?;
             // A process that waits for a stuck disk ends after that.
             node.disk.resume();
             process.wait()?;
@@ -254,10 +250,8 @@ impl Cluster {
 
     /// Sends a signal to a node, if it runs.
     pub fn signal(&self, id: u8, signal: Signal) -> anyhow::Result<()> {
-        let process = self.nodes.get(&id).and_then(|node| node.process.as_ref());
-        let pid = process.and_then(|process| i32::try_from(process.id()).ok());
-        if let Some(pid) = pid.and_then(Pid::from_raw) {
-            kill_process(pid, signal)?;
+        if let Some(process) = self.nodes.get(&id).and_then(|node| node.process.as_ref()) {
+            process.signal(signal)?;
         }
         Ok(())
     }
@@ -310,7 +304,7 @@ impl Cluster {
             let Some(process) = &mut node.process else {
                 continue;
             };
-            if let Some(status) = process.try_wait()? {
+            if let Some(status) = process.ended() {
                 node.process = None;
                 let words = log_tail(&self.logs, *id);
                 let names_damage = node.damaged.iter().any(|name| words.contains(name));
@@ -359,11 +353,7 @@ impl Drop for Cluster {
 
 /// The nodes with their addresses, as in `--peers` and `--servers`.
 pub fn addresses(nodes: impl IntoIterator<Item = u8>) -> String {
-    let nodes = nodes.into_iter();
-    let all: Vec<String> = nodes
-        .map(|id| format!("{id}={}", HostId(id).node()))
-        .collect();
-    all.join(",")
+    address_list(nodes.into_iter().map(|id| (id, HostId(id).node())))
 }
 
 /// The nodes with their addresses, for clients.

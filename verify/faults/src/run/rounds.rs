@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use biglock::{Clock, Time};
+use biglock_launcher::Signal;
 use biglock_udp::{ClientConfig, KvClient};
 use biglock_verify::spec::trace;
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use fastrand::Rng;
-use rustix::process::Signal;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level;
