@@ -75,7 +75,7 @@
 //! | `paper/client/` | section 8: reads and sessions |
 //!
 //! The folder `extensions/` has what Biglock adds. The rules above reach it only through the
-//! functions of `extensions/events.rs`, at no more than 20 calls. `extensions.rs` has its state.
+//! functions of `extensions/events.rs`, with one call of each. `extensions.rs` has its state.
 //!
 //! | file | content |
 //! |---|---|

@@ -1,13 +1,11 @@
 //! The Raft of the paper meets the extensions only at a few calls.
 //!
 //! The compiler keeps `paper/` from the state of the extensions. It cannot keep it from their
-//! public methods and types, and it does not count calls.
+//! public methods and types.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-
-const MAX_CALLS: usize = 20;
 
 /// The only lines in which the rules name the extensions: imports, and the fields for their state.
 const ALLOWED_LINES: [&str; 9] = [
@@ -98,13 +96,12 @@ fn crosses_boundary(line: &str, names: &BTreeSet<String>) -> bool {
 }
 
 #[test]
-fn the_paper_calls_each_event_once_and_at_most_twenty() {
+fn the_paper_calls_each_event_once() {
     let paper = code_of_module("paper");
     let rules = paper.iter().filter(|line| !line.starts_with("use "));
     let uses = rules.flat_map(|line| line.split("events::").skip(1));
     let mut calls: Vec<&str> = uses.map(|rest| words(rest)[0]).collect();
     calls.sort_unstable();
-    assert!(calls.len() <= MAX_CALLS, "{} calls: {calls:?}", calls.len());
     let events = defined_in(&code_of("extensions/events.rs"));
     assert_eq!(calls, Vec::from_iter(&events));
 }

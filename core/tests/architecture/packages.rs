@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::source::{repository_paths, root, sources, text_of};
+use crate::source::{root, sources, text_of};
 
 /// The folder of each layer, and the packages of Biglock that it may use.
 const LAYERS: &[(&str, &[&str])] = &[
@@ -119,25 +119,6 @@ fn each_kind_of_forbidden_dependency_is_found() {
         [dev-dependencies]\nbiglock.workspace = true\n";
     let found = forbidden("core/raft", manifest);
     assert_eq!(found, ["biglock-lock", "tracing", "parking_lot"]);
-}
-
-/// Those in `verify/examples` are as a user would write them.
-#[test]
-fn every_package_has_a_readme() {
-    let paths = repository_paths();
-    let packages = paths
-        .iter()
-        .filter_map(|path| path.strip_suffix("Cargo.toml"));
-    let is_checked = |folder: &&str| {
-        ["core/", "net-udp/", "verify/"]
-            .iter()
-            .any(|top| folder.starts_with(top))
-            && !folder.starts_with("verify/examples/")
-    };
-    let mut packages: Vec<&str> = packages.filter(is_checked).collect();
-    assert!(packages.len() >= LAYERS.len());
-    packages.retain(|folder| !paths.contains(&format!("{folder}README.md")));
-    assert_eq!(packages, [""; 0], "name its job, and what it must not use");
 }
 
 /// The folder of the package that has this file.

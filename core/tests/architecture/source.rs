@@ -64,7 +64,7 @@ pub fn root() -> PathBuf {
 }
 
 /// The files and folders of the repository, by their paths from the root. A folder ends with `/`.
-pub fn repository_paths() -> Vec<String> {
+fn repository_paths() -> Vec<String> {
     let (mut paths, mut folders) = (Vec::new(), vec![String::new()]);
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(root().join(&folder)).expect("a folder") {

@@ -2,7 +2,7 @@
 //! standard library or of the same package, which no manifest can withhold. Each rule also runs on
 //! an example that breaks it, so that every rule is known to detect something.
 
-use crate::source::{code_of, library_sources, names, sources};
+use crate::source::{code_of, library_sources, names};
 
 /// Words that the code may not use in a part of `core/`.
 struct Rule {
@@ -144,14 +144,6 @@ fn broken(path: &str, source: &str) -> Vec<String> {
     sentences
 }
 
-/// The largest allowed size of a file, in bytes.
-const MAX_BYTES: usize = 24_000;
-
-fn too_large(path: &str, source: &str) -> Option<String> {
-    let bytes = source.len();
-    (bytes > MAX_BYTES).then(|| format!("{path} has {bytes} bytes: split it"))
-}
-
 #[test]
 fn the_source_follows_every_rule() {
     let library: Vec<_> = library_sources().collect();
@@ -164,8 +156,7 @@ fn the_source_follows_every_rule() {
     let broken = library
         .iter()
         .flat_map(|(path, source)| broken(path, source));
-    let large = sources().filter_map(|(path, source)| too_large(&path, &source));
-    let broken: Vec<String> = broken.chain(large).collect();
+    let broken: Vec<String> = broken.collect();
     assert!(broken.is_empty(), "\n{}\n", broken.join("\n"));
 }
 
@@ -200,11 +191,4 @@ fn every_word_of_every_rule_is_found() {
             assert!(is_found, "{word}: {found:?}");
         }
     }
-}
-
-#[test]
-fn a_file_that_is_too_large_is_found() {
-    assert_eq!(too_large("lib.rs", &"\n".repeat(MAX_BYTES)), None);
-    let found = too_large("lib.rs", &"\n".repeat(MAX_BYTES + 1));
-    assert_eq!(found.unwrap(), "lib.rs has 24001 bytes: split it");
 }

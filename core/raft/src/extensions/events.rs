@@ -1,6 +1,6 @@
 //! The only way from the Raft of the paper into its extensions.
 //!
-//! The rules in `paper/` call each function of this file in one place. `tests/boundary.rs` counts
+//! The rules in `paper/` call each function of this file in one place. `tests/boundary.rs` checks
 //! these calls, and fails if the rules use an extension in another way.
 //!
 //! An extension may also set one of these values, which the rules read like a setting:
