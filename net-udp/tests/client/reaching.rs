@@ -108,7 +108,11 @@ fn after_a_pause_a_client_asks_for_the_members_before_its_request() {
     config.timeout = TIMEOUT;
     let mut client = Client::connect(config).unwrap();
     client.read("first").unwrap();
-    let _ = crossbeam_channel::after(Duration::from_millis(1100)).recv();
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the pause is under test, and this client has a real clock"
+    )]
+    std::thread::sleep(Duration::from_millis(1100));
     client.read("second").unwrap();
     assert_eq!(reported.try_recv(), Ok(2));
 }

@@ -149,7 +149,11 @@ fn a_move_recognises_a_distant_node() {
     let (mut is_first, (answers, answered)) = (true, mpsc::channel());
     let relay = FakeServer::relay(None, node, move |datagram| {
         if datagram.is_reply {
-            let _ = crossbeam_channel::after(Duration::from_millis(700)).recv();
+            #[allow(
+                clippy::disallowed_methods,
+                reason = "the delay is under test, in a process with a real clock"
+            )]
+            std::thread::sleep(Duration::from_millis(700));
             let _ = answers.send(());
             datagram.forward();
         } else if std::mem::take(&mut is_first) {

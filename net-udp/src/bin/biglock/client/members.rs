@@ -333,7 +333,11 @@ fn promote(
 }
 
 pub(super) fn pause() {
-    let _ = crossbeam_channel::after(POLL_INTERVAL).recv();
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "a node tells its progress only when it is asked"
+    )]
+    std::thread::sleep(POLL_INTERVAL);
 }
 
 /// Whether this is a name of this machine, which the members resolve to `listed`, and this machine
