@@ -121,13 +121,14 @@ fn elections(table: &Table, scratch: &Path) -> Vec<Turns> {
     rows
 }
 
-/// Splits the difference to raft-rs: each contestant adds one part to the one before.
+/// Splits the difference to raft-rs with two contestants in between.
 fn split(scratch: &Path) -> Vec<Turns> {
     let (count, mut rows) = (sample_count(ELECTIONS), Vec::new());
     let table = Table::new("", 7)
         .numbers(["raft-rs", "small node", "bare socket", "Node"], 11)
-        .numbers(["hand-off", "node", "transport"], 9);
-    println!("\nELECTIONS in memory as above, and what each part adds; microseconds");
+        .numbers(["small - raft-rs"], 16)
+        .numbers(["bare - small", "Node - bare"], 13);
+    println!("\nELECTIONS in memory as above, and their differences; microseconds");
     println!("{}", table.heading());
     for nodes in [3, 5, 7] {
         let turns = layers(nodes, count, scratch);
@@ -138,6 +139,8 @@ fn split(scratch: &Path) -> Vec<Turns> {
         println!("{}", table.row(&format!("{nodes} nodes"), cells));
         rows.extend(turns);
     }
+    println!("  small - raft-rs: protocol, encoding, lock and threads together.");
+    println!("  bare - small: the full node. Node - bare: its transport.");
     rows
 }
 
