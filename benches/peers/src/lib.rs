@@ -1,4 +1,5 @@
-//! Runs other Raft libraries and Biglock under the same load in one process.
+//! Runs other Raft libraries and Biglock under the same load in one process, and compares
+//! the program `biglock` with etcd.
 //!
 //! `README.md` describes the method and the settings of each library.
 
@@ -12,6 +13,7 @@ pub mod openraft;
 pub mod raft_rs;
 pub mod retired;
 pub mod stopwatch;
+pub mod store;
 pub mod tables;
 
 use std::time::Duration;

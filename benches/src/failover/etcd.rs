@@ -38,6 +38,32 @@ pub fn find() -> Option<PathBuf> {
     programs.find(|program| program.is_file())
 }
 
+/// Runs one of `peers`, counted from 0, with etcd's defaults. Clients reach it at `server`.
+pub fn node_command(
+    program: &Path,
+    node: usize,
+    peers: &[SocketAddr],
+    server: SocketAddr,
+    data: &Path,
+) -> Command {
+    let peer = peers[node];
+    let peers = peers.iter().enumerate();
+    let peers: Vec<String> = peers.map(|(n, at)| format!("{n}=http://{at}")).collect();
+    let mut command = Command::new(program);
+    command
+        // Variables would configure etcd, too.
+        .env_clear()
+        .arg(format!("--name={node}"))
+        .arg(format!("--initial-cluster={}", peers.join(",")))
+        .arg(format!("--listen-peer-urls=http://{peer}"))
+        .arg(format!("--initial-advertise-peer-urls=http://{peer}"))
+        .arg(format!("--listen-client-urls=http://{server}"))
+        .arg(format!("--advertise-client-urls=http://{server}"))
+        .arg("--data-dir")
+        .arg(data);
+    command
+}
+
 pub(super) struct Etcd {
     program: PathBuf,
     scenario: Scenario,
@@ -84,27 +110,15 @@ impl Etcd {
     }
 
     fn start_node(&self, node: usize) -> Result<Process, String> {
-        let peers = self.peers.iter().enumerate();
-        let peers: Vec<String> = peers.map(|(n, at)| format!("{n}=http://{at}")).collect();
-        let (peer, server, timeouts) =
-            (self.peers[node], self.servers[node], self.scenario.timeouts);
+        let (server, timeouts) = (self.servers[node], self.scenario.timeouts);
+        let data = node_folder(self.folder.path(), node);
         let log = File::create(self.log(node)).map_err(|why| format!("no log for etcd: {why}"))?;
-        let mut command = Command::new(&self.program);
+        let mut command = node_command(&self.program, node, &self.peers, server, &data);
         command
-            // Variables would configure etcd, too.
-            .env_clear()
-            .arg(format!("--name={node}"))
-            .arg(format!("--initial-cluster={}", peers.join(",")))
-            .arg(format!("--listen-peer-urls=http://{peer}"))
-            .arg(format!("--initial-advertise-peer-urls=http://{peer}"))
-            .arg(format!("--listen-client-urls=http://{server}"))
-            .arg(format!("--advertise-client-urls=http://{server}"))
             .arg(format!("--election-timeout={}", timeouts.min))
             .arg(format!("--heartbeat-interval={}", timeouts.heartbeat))
             // Otherwise a node that restarts campaigns early, and may depose the leader.
             .arg("--initial-election-tick-advance=false")
-            .arg("--data-dir")
-            .arg(node_folder(self.folder.path(), node))
             .stdout(Stdio::null())
             .stderr(log);
         Process::start(&mut command).map_err(|why| why.to_string())

@@ -1,0 +1,119 @@
+//! The target `store`: durable processes of Biglock and of etcd under the same clients.
+
+mod biglock;
+mod calls;
+#[cfg(feature = "etcd")]
+mod etcd;
+mod figures;
+mod nodes;
+mod program;
+mod report;
+mod rows;
+#[cfg(test)]
+mod tests;
+mod turn;
+
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use biglock_benches::measures;
+use biglock_benches::support::load::{Load, Ticks};
+use clap::Parser;
+use rustix::process::{Resource, getrlimit, setrlimit};
+
+use self::figures::Figures;
+use self::rows::Row;
+use self::turn::Store;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Measures writes and linearizable reads of the program `biglock` beside etcd.
+#[derive(Parser)]
+#[command(bin_name = "cargo bench --bench store --")]
+struct Arguments {
+    /// OPERATION[/BYTES[/CLIENTS]], such as `get` or `put/256/16` [default: all]
+    rows: Vec<String>,
+    /// The program `biglock` [default: a release build of this checkout]
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
+    /// The number of clusters of each store for each row [default: 3]
+    #[arg(long, value_name = "N")]
+    turns: Option<NonZeroUsize>,
+    /// One turn of one second
+    #[arg(long)]
+    quick: bool,
+    /// Print the names of the rows
+    #[arg(long)]
+    list: bool,
+    /// Cargo passes this.
+    #[arg(long, hide = true)]
+    bench: bool,
+}
+
+/// Measures and prints the rows that the command line selects. The data are under `scratch`.
+///
+/// # Errors
+/// If a filter selects nothing, a cluster does not start, or a node ends.
+pub fn run(scratch: &Path) -> Result<()> {
+    let arguments = Arguments::parse();
+    let rows = rows::select(&arguments.rows)?;
+    if !measures() {
+        rows.iter().for_each(|row| println!("{row}"));
+        return Ok(());
+    }
+    let (turns, seconds) = if arguments.quick { (1, 1) } else { (3, 4) };
+    let turns = arguments.turns.map_or(turns, usize::from);
+    let time = Duration::from_secs(seconds);
+    let program = arguments.program.map_or_else(program::build, Ok)?;
+    let mut stores = vec![biglock::store(program)];
+    match find_etcd() {
+        Ok(etcd) => stores.push(etcd),
+        Err(why) => println!("Biglock is measured alone: {why}."),
+    }
+    allow_many_sockets();
+    report::heading(&stores, turns, time)?;
+    let begin = Ticks::now();
+    for row in rows {
+        report::row(row, &stores, &in_turns(&stores, row, turns, time, scratch)?);
+    }
+    print!("{}", Load::since(begin).note(&[]));
+    Ok(())
+}
+
+/// The figures of each store.
+fn in_turns(
+    stores: &[Store],
+    row: Row,
+    turns: usize,
+    time: Duration,
+    scratch: &Path,
+) -> Result<Vec<Figures>> {
+    let mut all = vec![Vec::new(); stores.len()];
+    for _ in 0..turns {
+        for (store, figures) in stores.iter().zip(&mut all) {
+            let turn = turn::measure(store, row, time, scratch);
+            figures.push(turn.map_err(|why| format!("{}, {row}: {why}", store.name))?);
+        }
+    }
+    Ok(all.into_iter().map(Figures::of_turns).collect())
+}
+
+#[cfg(feature = "etcd")]
+fn find_etcd() -> Result<Store> {
+    let program = biglock_benches::failover::etcd::find();
+    Ok(etcd::store(program.ok_or("`etcd` is not in the PATH")?))
+}
+
+#[cfg(not(feature = "etcd"))]
+fn find_etcd() -> Result<Store> {
+    Err("etcd needs `--features etcd`".into())
+}
+
+/// The usual limit of open files is too low for 1,000 clients. If it stays, they report that.
+fn allow_many_sockets() {
+    let mut limit = getrlimit(Resource::Nofile);
+    let wanted = limit.maximum.unwrap_or(u64::MAX).min(10_000);
+    limit.current = limit.current.map(|current| current.max(wanted));
+    let _ = setrlimit(Resource::Nofile, limit);
+}

@@ -1,0 +1,100 @@
+//! Processes of `biglock node`, and a thread for each client.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, Builder};
+use std::time::Duration;
+
+use biglock::NodeId;
+use biglock_launcher::{Ports, address_list, node_arguments};
+use biglock_udp::{ClientConfig, KvClient, query_status};
+
+use super::Result;
+use super::calls::{Call, Request, Requests};
+use super::nodes::{self, Nodes};
+use super::turn::{Clients, Cluster, Store, View};
+use crate::REPLY_TIMEOUT;
+
+/// The default of `biglock node --cluster`.
+const CLUSTER: u64 = 1;
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) fn store(program: PathBuf) -> Store {
+    Store {
+        name: "Biglock",
+        program,
+        start,
+    }
+}
+
+fn start(program: &Path, scratch: &Path) -> Result<Cluster> {
+    let ports = Ports::reserve(nodes::COUNT)?;
+    let servers = ports.addresses().to_vec();
+    let peers = address_list((1..).zip(&servers));
+    let nodes = Nodes::start(scratch, ports, |node, data| {
+        let mut command = Command::new(program);
+        command.args(node_arguments(node + 1, servers[node], &peers, data));
+        command.arg("--exit-with-stdin").env_remove("RUST_LOG");
+        command
+    })?;
+    let clients = Box::new(Threads { servers });
+    Ok(Cluster { clients, nodes })
+}
+
+struct Threads {
+    servers: Vec<SocketAddr>,
+}
+
+impl Clients for Threads {
+    fn view(&self, node: usize) -> Result<View> {
+        let status = query_status(self.servers[node], CLUSTER, STATUS_TIMEOUT)?.status;
+        Ok(View {
+            term: status.term.0,
+            is_leader: status.leader.ok_or("a node knows no leader")? == status.id,
+        })
+    }
+
+    /// The clients find the leader themselves, as those of a user do.
+    fn run(&self, count: usize, _: usize, requests: Arc<Requests>) -> Result<Vec<Call>> {
+        let mut config = ClientConfig::new(CLUSTER, (1..).map(NodeId).zip(self.servers.clone()));
+        config.timeout = REPLY_TIMEOUT;
+        let clients = (0..count).map(|_| Ok(KvClient::connect(config.clone())?));
+        let clients = clients.collect::<Result<Vec<KvClient>>>()?;
+        // Otherwise the first clients would delay the start of the last.
+        let (started, requests) = (&OnceLock::new(), &*requests);
+        thread::scope(|scope| {
+            let spawn = |client| {
+                let thread = Builder::new().name("client".into());
+                thread.spawn_scoped(scope, move || {
+                    started.wait();
+                    run_client(client, requests)
+                })
+            };
+            let threads: io::Result<Vec<_>> = clients.into_iter().map(spawn).collect();
+            let _ = started.set(());
+            let mut calls = Vec::new();
+            for thread in threads? {
+                calls.extend(thread.join().map_err(|_| "a client panicked")?);
+            }
+            Ok(calls)
+        })
+    }
+}
+
+fn run_client(mut client: KvClient, requests: &Requests) -> Vec<Call> {
+    let mut calls = Vec::new();
+    while let Some((request, begin)) = requests.next() {
+        calls.push(requests.finish(begin, call(&mut client, request)));
+    }
+    calls
+}
+
+fn call(client: &mut KvClient, request: Request) -> Result<Option<usize>> {
+    Ok(match request {
+        Request::Put(key, value) => client.put(key, value).map(|()| None)?,
+        Request::Get(key) => client.get(key)?.map(|value| value.len()),
+    })
+}

@@ -1,0 +1,54 @@
+//! The figures of one store in one row.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use biglock_benches::support::statistics::{median, quantile};
+
+use super::calls::Call;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Figures {
+    /// Successful calls per second.
+    pub(super) rate: f64,
+    /// The latencies of successful calls, in nanoseconds.
+    pub(super) median: Option<f64>,
+    pub(super) p99: Option<f64>,
+    pub(super) errors: usize,
+    pub(super) one_error: Option<String>,
+    pub(super) new_terms: u64,
+    /// The highest resident memory of a node, in bytes.
+    pub(super) memory: Option<u64>,
+}
+
+impl Figures {
+    /// The rate counts the calls that end within `measured`. The latencies also count those that
+    /// end later: otherwise a client that starves would not show.
+    pub(super) fn of_calls(calls: &[Call], measured: Range<Duration>) -> Figures {
+        let mut errors = calls.iter().filter_map(|call| call.error.as_ref());
+        let counts = |call: &&Call| call.error.is_none() && call.end >= measured.start;
+        let counted = calls.iter().filter(counts);
+        let in_time = counted.clone().filter(|call| call.end < measured.end);
+        let times = Vec::from_iter(counted.map(|call| (call.end - call.begin).as_nanos() as u64));
+        Figures {
+            rate: in_time.count() as f64 / (measured.end - measured.start).as_secs_f64(),
+            median: median(&times),
+            p99: quantile(&times, 0.99),
+            errors: errors.clone().count(),
+            one_error: errors.next().cloned(),
+            ..Figures::default()
+        }
+    }
+
+    /// The turn with the median rate, with the errors, terms and peak memory of all turns.
+    pub(super) fn of_turns(mut turns: Vec<Figures>) -> Figures {
+        turns.sort_by(|one, other| one.rate.total_cmp(&other.rate));
+        Figures {
+            errors: turns.iter().map(|turn| turn.errors).sum(),
+            one_error: turns.iter().find_map(|turn| turn.one_error.clone()),
+            new_terms: turns.iter().map(|turn| turn.new_terms).sum(),
+            memory: turns.iter().filter_map(|turn| turn.memory).max(),
+            ..turns[turns.len() / 2]
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! The processes of one cluster, with their ports and files.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use biglock_benches::support::nodes::node_folder;
+use biglock_launcher::{Ports, Process};
+use tempfile::TempDir;
+
+use super::Result;
+
+pub(super) const COUNT: usize = crate::NODES as usize;
+
+/// Dropping this ends the processes, and then removes their files.
+pub(super) struct Nodes {
+    /// Each with the file of its standard error.
+    processes: Vec<(Process, PathBuf)>,
+    folder: TempDir,
+    _ports: Ports,
+}
+
+impl Nodes {
+    /// `command` gets the number of a node, counted from 0, and its data folder.
+    pub(super) fn start(
+        scratch: &Path,
+        ports: Ports,
+        command: impl Fn(usize, &Path) -> Command,
+    ) -> Result<Nodes> {
+        let mut nodes = Nodes {
+            processes: Vec::new(),
+            folder: TempDir::new_in(scratch)?,
+            _ports: ports,
+        };
+        for node in 0..COUNT {
+            let data = node_folder(nodes.folder.path(), node);
+            let (mut command, log) = (command(node, &data), data.with_extension("log"));
+            command.stdout(Stdio::null()).stderr(File::create(&log)?);
+            nodes.processes.push((Process::start(&mut command)?, log));
+        }
+        Ok(nodes)
+    }
+
+    /// Fails if a node has ended.
+    pub(super) fn check(&mut self) -> Result<()> {
+        for (process, log) in &mut self.processes {
+            if let Some(status) = process.ended() {
+                let log = fs::read_to_string(log).unwrap_or_default();
+                let last = log.lines().last().unwrap_or_default();
+                return Err(format!("a node has ended: {status}: {last}").into());
+            }
+        }
+        Ok(())
+    }
+
+    /// The highest resident memory that a node has had, in bytes. It needs Linux.
+    pub(super) fn peak_memory(&self) -> Option<u64> {
+        let peak = |(process, _): &(Process, _)| {
+            let status = fs::read_to_string(format!("/proc/{}/status", process.id())).ok()?;
+            let kibibytes = status.split_once("VmHWM:")?.1.split_whitespace().next()?;
+            Some(kibibytes.parse::<u64>().ok()? << 10)
+        };
+        self.processes.iter().filter_map(peak).max()
+    }
+}

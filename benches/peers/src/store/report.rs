@@ -1,0 +1,53 @@
+//! The printed table. Biglock is the first store.
+
+use std::time::Duration;
+
+use biglock_benches::support::table::{Table, number, ratio};
+
+use super::figures::Figures;
+use super::rows::Row;
+use super::turn::Store;
+use super::{Result, program};
+use crate::NODES;
+
+fn table() -> Table {
+    Table::new("load/bytes/clients", 18)
+        .text("store", 7)
+        .numbers(["per second", "median ms", "p99 ms"], 10)
+        .numbers(["errors"], 7)
+        .numbers(["new terms", "peak MB"], 10)
+        .numbers(["ratio"], 6)
+}
+
+pub(super) fn heading(stores: &[Store], turns: usize, time: Duration) -> Result<()> {
+    for Store { program, .. } in stores {
+        println!("{} ({})", program::release(program)?, program.display());
+    }
+    println!("\nSTORE, {NODES} durable processes, linearizable reads; turns: {turns} of {time:?}");
+    println!("{}", table().heading());
+    Ok(())
+}
+
+pub(super) fn row(row: Row, stores: &[Store], figures: &[Figures]) {
+    let millis = |nanos: Option<f64>| number(nanos.map(|nanos| nanos / 1e6), 2);
+    let peer = figures.get(1).filter(|peer| peer.rate > 0.0);
+    // Only the first line has them.
+    let mut label = row.to_string();
+    let mut over_peer = ratio(peer.map(|peer| figures[0].rate / peer.rate));
+    for (store, figures) in stores.iter().zip(figures) {
+        let cells = [
+            store.name.into(),
+            number(figures.rate, 0),
+            millis(figures.median),
+            millis(figures.p99),
+            figures.errors.to_string(),
+            figures.new_terms.to_string(),
+            number(figures.memory.map(|bytes| bytes as f64 / 1e6), 0),
+            std::mem::take(&mut over_peer),
+        ];
+        println!("{}", table().row(&std::mem::take(&mut label), cells));
+        if let Some(why) = &figures.one_error {
+            println!("    one of the errors: {why}");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The parts of the measurement that need no cluster.
+
+use super::calls::{Call, Request, Requests};
+use super::*;
+
+fn long_reads() -> Row {
+    rows::select(&["get/200000/8".into()]).unwrap()[0]
+}
+
+#[test]
+fn a_filter_selects_by_whole_parts() {
+    let count = |filter: &str| rows::select(&[filter.into()]).ok().map(|rows| rows.len());
+    assert_eq!(rows::select(&[]).unwrap().len(), 13);
+    let counts = ["get", "put/100000/", "put/256/1", "put/2"].map(count);
+    assert_eq!(counts, [Some(5), Some(2), Some(1), None]);
+}
+
+#[test]
+fn each_key_that_is_read_was_written() {
+    let filling = Requests::filling(long_reads(), Duration::MAX);
+    let mut keys = Vec::new();
+    while let Some((Request::Put(key, value), _)) = filling.next() {
+        assert!(value.len() == 200_000 && keys.len() < 20);
+        keys.push(key);
+    }
+    let reads = Requests::of(long_reads(), Duration::MAX);
+    for _ in 0..1000 {
+        assert!(matches!(reads.next(), Some((Request::Get(key), _)) if keys.contains(&key)));
+    }
+}
+
+#[test]
+fn a_read_fails_without_the_whole_value() {
+    let reads = Requests::of(long_reads(), Duration::MAX);
+    let replies = [Ok(Some(200_000)), Ok(Some(1)), Ok(None), Err("late".into())];
+    let fails = replies.map(|reply| reads.finish(Duration::ZERO, reply).error.is_some());
+    assert_eq!(fails, [false, true, true, true]);
+}
+
+#[test]
+fn early_errors_and_late_replies_show_but_not_in_the_rate() {
+    let at = Duration::from_secs;
+    let mut calls = [(0, 1), (0, 1), (1, 2), (2, 3), (0, 9)].map(|(begin, end)| Call {
+        begin: at(begin),
+        end: at(end),
+        error: None,
+    });
+    calls[0].error = Some("refused".into());
+    let figures = Figures::of_calls(&calls, at(2)..at(6));
+    assert_eq!((figures.rate, figures.errors), (0.5, 1));
+    assert_eq!((figures.median, figures.p99), (Some(1e9), Some(9e9)));
+}
+
+#[test]
+fn the_median_turn_hides_no_trouble_of_the_others() {
+    let turns = [(3.0, 0), (1.0, 7), (2.0, 0)].map(|(rate, trouble)| Figures {
+        rate,
+        errors: trouble as usize,
+        new_terms: trouble,
+        memory: Some(trouble),
+        ..Figures::default()
+    });
+    let all = Figures::of_turns(turns.into());
+    assert_eq!(all.rate, 2.0);
+    assert_eq!((all.errors, all.new_terms, all.memory), (7, 7, Some(7)));
+}

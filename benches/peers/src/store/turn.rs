@@ -1,0 +1,98 @@
+//! One turn: a new cluster of one store under the load of one row.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use biglock_benches::failover::history::Leader;
+use biglock_benches::support::stopwatch::{now, pause};
+
+use super::Result;
+use super::calls::{Call, Requests};
+use super::figures::Figures;
+use super::nodes::{self, Nodes};
+use super::rows::{Operation, Row};
+
+/// The limit for an election, and for writing the keys of a row of reads.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(50);
+const FILLING_CLIENTS: usize = 32;
+
+pub(super) struct Store {
+    pub(super) name: &'static str,
+    pub(super) program: PathBuf,
+    pub(super) start: fn(program: &Path, scratch: &Path) -> Result<Cluster>,
+}
+
+pub(super) struct Cluster {
+    pub(super) clients: Box<dyn Clients>,
+    pub(super) nodes: Nodes,
+}
+
+/// The way to reach a cluster. Nodes count from 0.
+pub(super) trait Clients {
+    /// Asks a node. Fails if it knows no leader.
+    fn view(&self, node: usize) -> Result<View>;
+
+    /// Runs so many clients, each with one call at a time, until the requests end.
+    fn run(&self, count: usize, leader: usize, requests: Arc<Requests>) -> Result<Vec<Call>>;
+}
+
+pub(super) struct View {
+    pub(super) term: u64,
+    pub(super) is_leader: bool,
+}
+
+/// Measures for `time`, after a quarter as long in which clients open connections and sessions.
+pub(super) fn measure(store: &Store, row: Row, time: Duration, scratch: &Path) -> Result<Figures> {
+    // The disk must not still work for the turn before.
+    rustix::fs::sync();
+    let mut cluster = (store.start)(&store.program, scratch)?;
+    if row.operation == Operation::Get {
+        cluster.fill(row)?;
+    }
+    let leader = cluster.await_leader()?;
+    let measured = time / 4..time / 4 + time;
+    let requests = Arc::new(Requests::of(row, measured.end));
+    let calls = cluster.clients.run(row.clients, leader.node, requests)?;
+    Ok(Figures {
+        new_terms: cluster.await_leader()?.term - leader.term,
+        memory: cluster.nodes.peak_memory(),
+        ..Figures::of_calls(&calls, measured)
+    })
+}
+
+impl Cluster {
+    fn fill(&mut self, row: Row) -> Result<()> {
+        let leader = self.await_leader()?;
+        let requests = Arc::new(Requests::filling(row, SETUP_TIMEOUT));
+        let calls = self.clients.run(FILLING_CLIENTS, leader.node, requests)?;
+        let late = (calls.len() < row.keys).then_some("it takes too long");
+        match calls.iter().find_map(|call| call.error.as_deref()).or(late) {
+            Some(why) => Err(format!("cannot write the keys: {why}").into()),
+            None => Ok(()),
+        }
+    }
+
+    fn await_leader(&mut self) -> Result<Leader> {
+        let begin = now();
+        loop {
+            self.nodes.check()?;
+            match self.leader() {
+                Err(_) if now().since(begin) < SETUP_TIMEOUT => pause(POLL),
+                result => return result,
+            }
+        }
+    }
+
+    /// The leader that all nodes follow.
+    fn leader(&self) -> Result<Leader> {
+        let views = (0..nodes::COUNT).map(|node| self.clients.view(node));
+        let views = views.collect::<Result<Vec<View>>>()?;
+        let term = views[0].term;
+        match views.iter().position(|view| view.is_leader) {
+            Some(node) if views.iter().all(|view| view.term == term) => Ok(Leader { term, node }),
+            _ => Err("the nodes agree on no leader".into()),
+        }
+    }
+}
