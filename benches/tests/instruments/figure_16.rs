@@ -33,12 +33,26 @@ fn with_table(page: &str, table: &str) -> String {
     lines.map(|line| format!("{line}\n")).collect()
 }
 
+/// The page omits some columns of the printed table.
+fn shortened(table: &str) -> String {
+    let heading = table.lines().next().expect("a heading");
+    let shorten = |row: &str| {
+        let cells = row.split('|').zip(heading.split('|'));
+        let kept = cells.filter(|(_, name)| !["mean", "p90", "max"].contains(&name.trim()));
+        Vec::from_iter(kept.map(|(cell, _)| cell)).join("|") + "\n"
+    };
+    table.lines().map(shorten).collect()
+}
+
 #[test]
 fn the_manual_shows_what_the_protocol_does() {
     let figure = Figure::simulate(SEED);
     let page = fs::read_to_string(manual("figure-16.md")).expect("the page exists");
     let new = [
-        ("figure-16.md", with_table(&page, &figure.table())),
+        (
+            "figure-16.md",
+            with_table(&page, &shortened(&figure.table())),
+        ),
         ("figure-16.svg", figure.plot()),
     ];
     for (name, new) in new {
