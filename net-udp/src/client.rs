@@ -1,9 +1,10 @@
 //! A client of a cluster over UDP. It tolerates lost and duplicated datagrams, and changes of the
 //! leader. `calls` has its methods and its session, `retry` sends a request, `search` finds a
 //! node that answers it, `servers` knows where the nodes are, `binding` keeps the client with one
-//! cluster, and `progress` explains a timeout.
+//! cluster, `answers` chooses among long answers, and `progress` explains a timeout.
 
 mod absence;
+mod answers;
 mod backup;
 mod binding;
 mod calls;

@@ -16,5 +16,6 @@ mod sender;
 mod tests;
 
 pub(crate) use congestion::LOOPBACK_DATAGRAM;
-pub(crate) use reassembly::{Reassembler, Source};
-pub(crate) use sender::{FragmentSender, Packet, SenderFactory};
+pub(crate) use reassembly::{Incomplete, Reassembler, Source};
+pub(crate) use sender::SenderFactory;
+pub use sender::{FragmentSender, Packet};

@@ -103,6 +103,7 @@ mod client;
 pub mod codec;
 mod compat;
 mod fragment;
+mod joined;
 mod last_error;
 mod link;
 mod locked_state;
@@ -142,11 +143,13 @@ mod manual {
     struct StorageAndTransport;
 }
 
-/// For the models of `cargo verify`, and for the program.
+/// For the models of `cargo verify`, for tests, and for the program.
 #[doc(hidden)]
 pub mod internals {
     pub use crate::authentication::tickets::{Admission, Header, Kind, Ticket, Tickets};
     pub use crate::client::system::ClientSystem;
+    pub use crate::fragment::{FragmentSender, Packet};
+    pub use crate::joined::Joined;
     pub use crate::link::probe::{Finding, OpenProbe, Probe, Question};
     pub use crate::link::system::System;
     pub use crate::locked_state::{TransportState, WaiterKind};

@@ -180,8 +180,7 @@ impl Link {
             backlog.add(message);
             let message = message.clone();
             self.enter(outside, "queue a long message", |state| {
-                let now = state.now();
-                state.long.add(now, address, message);
+                state.long.add(address, message);
             });
         }
         self.flush(outside, &mut frame, address);
@@ -231,10 +230,10 @@ impl Link {
     pub(crate) fn send_packets(&self, outside: &mut Outside, mut packets: Packets, enough: usize) {
         let mut sent = 0;
         while !packets.is_empty() {
-            for (to, address, packet) in &packets {
-                self.send_part(outside, &packet.part(), (to.id(), *address));
-            }
             sent += packets.len();
+            for (to, address, mut packet) in packets {
+                self.send_part(outside, &packet.part(), (to.id(), address));
+            }
             packets = self.enter(outside, "finish sending", |state| {
                 let now = state.now();
                 state.long.sent(now, sent < enough)

@@ -7,6 +7,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod long_messages;
+mod long_replies;
 pub(crate) mod lookups;
 pub(crate) mod requests;
 

@@ -46,6 +46,14 @@ impl ReplyTimer {
         self.timeout = (mean + deviation * 4).clamp(SHORTEST, LONGEST);
     }
 
+    /// Records when a long answer began. A needless copy of its request costs the cluster much, so
+    /// this does not lower the timeout below the first one.
+    pub(crate) fn measure_long(&mut self, time: Duration) {
+        let least = self.timeout.min(UNMEASURED);
+        self.measure(time);
+        self.timeout = self.timeout.max(least);
+    }
+
     /// Records a request that was repeated. It is unknown which copy was answered, so the timeout
     /// doubles until a request can be measured again (Karn's algorithm).
     pub(crate) fn back_off(&mut self) {

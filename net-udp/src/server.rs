@@ -2,8 +2,9 @@
 //!
 //! The receiver thread proposes a request and continues. The thread that obtains the result sends
 //! the reply. If a request arrives again while it is being processed, it is the *pending duplicate*
-//! of lecture 2, and is dropped, because the first copy will be answered. A copy that arrives later
-//! is proposed again, and the client's session shows that the command has already run.
+//! of lecture 2, and is dropped, because the first copy will be answered. The same holds while a
+//! long reply is on its way. A copy that arrives later is proposed again, and the client's session
+//! shows that the command has already run.
 //!
 //! A request that needs another leader is refused at once, and [`held`] until there is one.
 //! One with the [tag](ClusterTag) of another cluster is only refused.
@@ -18,16 +19,16 @@ mod tests;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use biglock::node::{Decided, Reply, Served};
+use biglock::node::{Decided, Reply, Responder, Served};
 use biglock::raft::{Change, ChangeRefused, Payload};
 use biglock::{Inbox, NoLeader, NodeId, Outside, ProposeError, SessionRequest, Time};
-use bytes::Bytes;
 
 use crate::codec::cluster_tag::ClusterTag;
 use crate::codec::{
     self, AnyAsk, ClientRequest, Details, Outcome, Refused, Report, STATUS_DATAGRAM, leader_query,
 };
 use crate::compat::log_targets::RECEIVER;
+use crate::joined::Joined;
 use crate::link::Link;
 use backup::BackupThread;
 use held::HeldRequests;
@@ -38,7 +39,7 @@ use reply::OpenRequest;
 const MAX_PENDING: usize = 65_536;
 
 /// Reads the state machine for a client; see [`with_reader`](crate::UdpTransport::with_reader).
-pub(crate) type Reader = Arc<dyn Fn(&[u8]) -> Bytes + Send + Sync>;
+pub(crate) type Reader = Arc<dyn Fn(&[u8]) -> Joined + Send + Sync>;
 
 /// If an operation has started, the node causes its reply later. Otherwise, the outcome to send.
 type Started = Result<(), Outcome>;
@@ -92,13 +93,14 @@ impl Server {
         let id = (client, xid);
         let subject = leader_query::subject(xid, &ask);
         let (is_full, is_new, has_subject) = self.link.enter(outside, "begin a request", |state| {
-            if subject.is_some() {
+            let is_answered = state.long.answers(from, id);
+            if subject.is_some() || is_answered {
                 state.long.permit_handshake(from);
             }
             let pending = &mut state.requests.pending;
             let has_subject = subject.is_some_and(|xid| pending.contains(&(client, xid)));
             let is_full = pending.len() >= MAX_PENDING;
-            (is_full, pending.insert(id), has_subject)
+            (is_full, !is_answered && pending.insert(id), has_subject)
         });
         if !is_new {
             return;
@@ -125,15 +127,22 @@ impl Server {
             _ if subject.is_some() => return self.answer_query(outside, &open, has_subject),
             _ if is_full => Err(Outcome::Busy),
             AnyAsk::Session(request) => return self.batch.push((request, open)),
-            AnyAsk::Read(question) => match self.reader.clone() {
-                Some(read) => self.read(outside, &open, move || {
-                    outcomes::read(|| read(&question), long_reply)
-                }),
-                None => Err(Outcome::Refused(Refused::NoReads)),
-            },
+            AnyAsk::Read(question) => {
+                match self.reader.clone() {
+                    Some(read) => self.read(outside, &open, move |outside, open| {
+                        match outcomes::read(|| read(&question), long_reply) {
+                            Ok(answer) => open.answer(outside, answer),
+                            Err(outcome) => open.reply(outside, outcome),
+                        }
+                    }),
+                    None => Err(Outcome::Refused(Refused::NoReads)),
+                }
+            }
             AnyAsk::Members => {
                 let (leader, members) = (self.inbox.status(outside).leader, Default::default());
-                self.read(outside, &open, move || Outcome::Members { members, leader })
+                self.read(outside, &open, move |outside, open| {
+                    open.reply(outside, Outcome::Members { members, leader })
+                })
             }
             AnyAsk::Change(change) => self.change(outside, &open, &change, false),
             AnyAsk::ForceChange(change) => self.change(outside, &open, &change, true),
@@ -236,17 +245,17 @@ impl Server {
         now.ok()?.leader
     }
 
-    /// Replies with the result of `answer`, once this node has applied everything that is committed
-    /// now.
+    /// Calls `answer` once this node has applied everything that is committed now.
     fn read(
         &self,
         outside: &mut Outside,
         open: &OpenRequest,
-        answer: impl FnOnce() -> Outcome + Send + 'static,
+        answer: impl FnOnce(&Outside, &OpenRequest) + Send + 'static,
     ) -> Started {
-        let caller = open.responder(move |served: Served| match served {
-            Ok(()) => answer(),
-            Err(why) => read_failed(&why),
+        let open = open.clone();
+        let caller = Responder::call(move |outside, served: Served| match served {
+            Ok(()) => answer(outside, &open),
+            Err(why) => open.reply(outside, read_failed(&why)),
         });
         let started = self.inbox.node().read(outside, caller);
         started.map_err(|why| read_failed(&why))

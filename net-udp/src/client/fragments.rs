@@ -6,9 +6,10 @@ use biglock::{NodeId, Time};
 use bytes::Bytes;
 use fastrand::Rng;
 
+use super::answers::{Answers, Choice};
 use super::socket::AnySocket;
 use crate::codec::{
-    self, ClientReply, Content, MAX_CONTENT, MAX_DATAGRAM, NO_NODE, Part, SAFE_DATAGRAM,
+    self, ClientReply, Content, Fragment, MAX_CONTENT, MAX_DATAGRAM, NO_NODE, Part, SAFE_DATAGRAM,
 };
 use crate::fragment::{FragmentSender, Reassembler, SenderFactory, Source};
 use crate::socket::with_buffer;
@@ -28,6 +29,11 @@ pub(super) struct LongRequests {
     begun: Time,
     next_copy: Time,
     reassembler: Reassembler,
+    answers: Answers,
+    /// The sender for whose sake another was declined, and one that is too slow. The search takes
+    /// them.
+    pub(super) preferred: Option<Source>,
+    pub(super) too_slow: Option<NodeId>,
     /// Whether the node that gets the request has answered a handshake with its status.
     old: bool,
     /// The size of the receive buffer of the system, in bytes.
@@ -43,6 +49,8 @@ pub(super) enum Arrived {
     Ack(NodeId),
     /// The same from an address that the request has left.
     LateAck(NodeId),
+    /// A part of a transfer of this node that is complete or declined.
+    Surplus(NodeId),
     /// A reply, or the last part of one.
     Reply(NodeId, ClientReply),
     /// Nothing of interest.
@@ -55,6 +63,9 @@ impl LongRequests {
         LongRequests {
             cluster,
             reassembler: Reassembler::new(MAX_INCOMPLETE, random.u32(..)),
+            answers: Answers::default(),
+            preferred: None,
+            too_slow: None,
             senders: SenderFactory {
                 max_datagram: socket.room(max_datagram),
                 safe_datagram: socket.room(SAFE_DATAGRAM),
@@ -88,6 +99,19 @@ impl LongRequests {
         }
     }
 
+    /// From now on, receives the long answers of this call only.
+    pub(super) fn expect(&mut self, answers: Answers) {
+        (self.answers, self.preferred, self.too_slow) = (answers, None, None);
+    }
+
+    /// Declines the answers that still arrive when their call ends.
+    pub(super) fn decline_answers(&mut self, socket: &mut AnySocket) {
+        while let Some(from) = self.answers.pop() {
+            self.reassembler.decline(from);
+        }
+        self.send_acks(socket);
+    }
+
     /// Whether the node is of release 0.1.0, which does not support fragments.
     pub(super) fn is_old(&self) -> bool {
         self.old && matches!(&self.to, Some((_, sender)) if !sender.is_known())
@@ -99,7 +123,7 @@ impl LongRequests {
         if now < self.next_copy {
             return Some(self.next_copy);
         }
-        while let Some(packet) = sender.poll(now) {
+        while let Some(mut packet) = sender.poll(now) {
             send_part(socket, self.cluster, &packet.part(), (NO_NODE, *to));
         }
         sender.due()
@@ -115,7 +139,10 @@ impl LongRequests {
         from: SocketAddr,
     ) -> (Arrived, SocketAddr) {
         let mut got = (self.take(now, socket, datagram, from), from);
-        if matches!(got.0, Arrived::PartOfAnswer(_) | Arrived::Ack(_)) {
+        if matches!(
+            got.0,
+            Arrived::PartOfAnswer(_) | Arrived::Ack(_) | Arrived::Surplus(_)
+        ) {
             let mut buffer = std::mem::take(&mut self.buffer);
             buffer.resize(MAX_DATAGRAM + 1, 0);
             for _ in 0..UNTIL_ACK {
@@ -126,7 +153,7 @@ impl LongRequests {
                     continue;
                 };
                 match self.take(now, socket, datagram, from) {
-                    Arrived::Nothing | Arrived::LateAck(_) => {}
+                    Arrived::Nothing | Arrived::LateAck(_) | Arrived::Surplus(_) => {}
                     next => got = (next, from),
                 }
                 if matches!(got.0, Arrived::Reply(..)) {
@@ -138,9 +165,13 @@ impl LongRequests {
         if matches!(got.0, Arrived::Reply(..)) {
             self.next_copy = Time::ZERO;
         }
+        self.send_acks(socket);
+        got
+    }
+
+    fn send_acks(&mut self, socket: &mut AnySocket) {
         let send = |to, ack: &Part<'_>| send_part(socket, self.cluster, ack, to);
         self.reassembler.send_acks(send);
-        got
     }
 
     fn take(
@@ -167,14 +198,7 @@ impl LongRequests {
                 send_part(socket, self.cluster, &reply, (id, from));
                 Arrived::PartOfAnswer(id)
             }
-            (Part::Piece(fragment), _) => match self.reassembler.add(now, (id, from), &fragment) {
-                Err(_) => Arrived::Nothing,
-                Ok(None) => Arrived::PartOfAnswer(id),
-                Ok(Some(content)) => match codec::decode_content(content, id, NO_NODE) {
-                    Ok(Content::Reply(reply)) => Arrived::Reply(id, reply),
-                    _ => Arrived::Nothing,
-                },
-            },
+            (Part::Piece(fragment), _) => self.take_fragment(now, (id, from), &fragment),
             (reply, Some((address, sender))) if *address == from => {
                 if sender.on_reply(now, &reply) {
                     // The node sends it to the others, whose links may be as slow as this one.
@@ -184,6 +208,41 @@ impl LongRequests {
             }
             _ => Arrived::LateAck(id),
         }
+    }
+
+    fn take_fragment(&mut self, now: Time, from: Source, fragment: &Fragment<&[u8]>) -> Arrived {
+        self.answers.count(now, fragment.bytes.len());
+        match self.reassembler.add(now, from, fragment) {
+            Err(_) => Arrived::Nothing,
+            Ok(None) if self.continues(now, from) => Arrived::PartOfAnswer(from.0),
+            Ok(None) => Arrived::Surplus(from.0),
+            Ok(Some(content)) => {
+                self.answers.remove(from);
+                match codec::decode_content(content, from.0, NO_NODE) {
+                    Ok(Content::Reply(reply)) => Arrived::Reply(from.0, reply),
+                    _ => Arrived::Nothing,
+                }
+            }
+        }
+    }
+
+    /// Whether the client needs the rest of this sender's transfer. Otherwise it declines that.
+    fn continues(&mut self, now: Time, from: Source) -> bool {
+        let Some(state) = self.reassembler.incomplete(from) else {
+            return false;
+        };
+        match self.answers.choose(now, from, &state) {
+            Choice::Continue => return true,
+            Choice::TooSlow => {
+                self.too_slow = Some(from.0);
+                return true;
+            }
+            Choice::Leftover => {}
+            Choice::Prefer(other) => self.preferred = Some(other),
+        }
+        self.answers.remove(from);
+        self.reassembler.decline(from);
+        false
     }
 }
 
@@ -199,7 +258,7 @@ fn send_part(socket: &mut AnySocket, cluster: u64, part: &Part<'_>, (id, to): So
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::{Fragment, MAX_LONG, Outcome, reply_content};
+    use crate::codec::{MAX_LONG, Outcome, reply_content};
     use crate::socket::{Datagrams, Socket};
 
     fn bind() -> Socket {
@@ -259,6 +318,7 @@ mod tests {
     fn an_unfinished_answer_leaves_room_for_another() {
         let (mut socket, nodes) = (client(), [bind(), bind()]);
         let mut long = LongRequests::new(1, SAFE_DATAGRAM, &socket, 1);
+        long.expect(Answers::new((1, 1), Time::ZERO, Time::NEVER));
         let content = reply_content(&ClientReply {
             client: 1,
             xid: 1,

@@ -18,14 +18,7 @@ const ATTEMPTS: usize = 5;
 /// [`Reply::Value`]. It also answers the questions of [`KvClient`] for lists of keys and for parts
 /// of values. Pass it to [`UdpTransport::with_reader`](crate::UdpTransport::with_reader).
 pub fn kv_reader(store: KvStore) -> impl Fn(&[u8]) -> Bytes + Send + Sync + 'static {
-    move |key| {
-        if let Some(answer) = kv_questions::answer(&store, key) {
-            return answer;
-        }
-        let value = std::str::from_utf8(key).ok();
-        let value = value.and_then(|key| store.get(key));
-        codec::encode(&Reply::Value(value)).into()
-    }
+    move |question| kv_questions::answer(&store, question).contiguous().clone()
 }
 
 /// A client of a cluster whose state machines are [`KvStore`]s with a [`kv_reader`].
@@ -63,6 +56,9 @@ impl KvClient {
             Err(why) if is_too_long(&why) => return self.long_value(&key),
             answer => answer?,
         };
+        if let Some(value) = kv_questions::value_in(&answer) {
+            return Ok(Some(value));
+        }
         match decode(&answer)? {
             Reply::Value(value) => Ok(value),
             other => Err(nonsense(&other)),

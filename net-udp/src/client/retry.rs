@@ -19,6 +19,7 @@ use biglock::{NodeId, SessionReply, SessionRequest, Time};
 use bytes::Bytes;
 use fastrand::Rng;
 
+use super::answers::Answers;
 use super::binding::Binding;
 use super::config::ClientConfig;
 use super::error::{ClientError, LastResponse};
@@ -93,7 +94,28 @@ struct PendingRequest {
     to: Option<SocketAddr>,
     /// Where another cluster has refused it.
     other_cluster: Option<SocketAddr>,
+    /// When a long answer began to arrive, and how often the request had been sent by then.
+    answer_begun: Option<(Time, u32)>,
     progress: Progress,
+}
+
+impl PendingRequest {
+    /// Learns from a short request that has got an answer of this size.
+    fn adapt_timer(&self, now: Time, timer: &mut ReplyTimer, search: &Search, size: usize) {
+        // The fragments of an answer may also arrive all at once.
+        let (at, sent) = self.answer_begun.unwrap_or((now, self.sent));
+        let (time, is_long) = (at.since(search.begun()), size > SAFE_DATAGRAM);
+        match sent {
+            1 if is_long && (size > MAX_DATAGRAM || !search.is_typical()) => {
+                timer.measure_long(time)
+            }
+            // Otherwise a refusal has caused the copies.
+            2.. if is_long && time >= timer.timeout => timer.back_off(),
+            _ if !search.is_typical() => {}
+            1 => timer.measure(time),
+            _ => timer.back_off(),
+        }
+    }
 }
 
 impl Requester {
@@ -132,6 +154,12 @@ impl Requester {
         target: Target,
         until: Time,
     ) -> Result<Outcome, ClientError> {
+        let result = self.repeat(ask, target, until);
+        self.long.decline_answers(&mut self.socket);
+        result
+    }
+
+    fn repeat(&mut self, ask: AnyAsk, target: Target, until: Time) -> Result<Outcome, ClientError> {
         if until <= self.now() {
             return Err(self.timed_out(LastResponse::NotSent, false));
         }
@@ -161,7 +189,8 @@ impl Requester {
             stretch: 1.0 + self.random.f64() / 2.0,
         };
         let (begun, nodes) = (self.now(), self.servers.nodes().collect());
-        let first = self.current;
+        let (first, call) = (self.current, (self.client, self.number));
+        self.long.expect(Answers::new(call, begun, until));
         let mut search = Search::new(begun, info, nodes, first);
         while self.now() < until {
             if self.is_for_former_cluster(&pending.ask) {
@@ -182,12 +211,10 @@ impl Requester {
                     if matches!(outcome, Outcome::Session(SessionReply::Opened { .. })) {
                         self.has_left_session = false;
                     }
-                    let time = self.now().since(begun);
-                    let timer = &mut self.timers[usize::from(writes)];
-                    match pending.sent {
-                        _ if !search.is_typical() => {}
-                        1 => timer.measure(time),
-                        _ => timer.back_off(),
+                    if self.long_request.is_none() {
+                        let (now, size) = (self.now(), outcome.size() as usize);
+                        let timer = &mut self.timers[usize::from(writes)];
+                        pending.adapt_timer(now, timer, &search, size);
                     }
                     self.ask_for_members(lists_members);
                     return Ok(outcome);
@@ -307,6 +334,7 @@ impl Requester {
             sent: 0,
             to: None,
             other_cluster: None,
+            answer_begun: None,
             progress: Progress::new(self.now(), until),
         })
     }
@@ -430,6 +458,7 @@ impl Requester {
         let datagram = self.socket.open(&mut self.reply, length, address).ok()??;
         let now = self.socket.clock.now();
         let (arrived, address) = self.long.receive(now, &mut self.socket, datagram, address);
+        self.follow_answers(now, search, pending);
         match arrived {
             Arrived::Reply(from, mut reply) if reply.client == self.client => {
                 if !self.check_cluster(search, pending, (from, address), &reply) {
@@ -453,7 +482,11 @@ impl Requester {
                 (pending.progress).on_part(now, address, LastResponse::AnswerInTransit(from));
                 self.binding.on_part(address, true);
                 self.servers.on_part(address);
-                search.on_progress(now);
+                // Otherwise it is a handshake for the answer to an earlier request.
+                if pending.sent > 1 || from == search.current() {
+                    pending.answer_begun.get_or_insert((now, pending.sent));
+                }
+                search.on_part_of_answer(now, from);
             }
             Arrived::Ack(from) | Arrived::LateAck(from) => {
                 // Otherwise it concerns an earlier request.
@@ -466,6 +499,8 @@ impl Requester {
                     search.on_progress(now);
                 }
             }
+            // On a slow link, the answer waits behind it.
+            Arrived::Surplus(from) => search.on_part_of_answer(now, from),
             Arrived::Reply(..) | Arrived::Nothing => {}
         }
         // The node has answered the handshake as release 0.1.0 does. No reply will follow.
@@ -479,6 +514,18 @@ impl Requester {
             search.send_whole(now);
         }
         None
+    }
+
+    /// Passes the choices among long answers to the search.
+    fn follow_answers(&mut self, now: Time, search: &mut Search, pending: &mut PendingRequest) {
+        if let Some((id, address)) = self.long.preferred.take()
+            && search.follow_sender(id)
+        {
+            (self.current, pending.to) = (id, Some(address));
+        }
+        if let Some(id) = self.long.too_slow.take() {
+            search.on_slow_sender(now, id);
+        }
     }
 
     /// Stores what a reply shows about the addresses of the nodes.

@@ -9,7 +9,10 @@
 //! 4. A request for any node also leaves one that ignores a query, is busy, or stalls.
 //! 5. A query replaces a long request while its node may still reply, or no leader is known.
 //! 6. While the leader is missed, a timeout also queries the others: first all, then one in turn.
-//! 7. The time between two timeouts grows with the time that the search has taken.
+//! 7. The time between two timeouts grows with the time that the search has taken. While an
+//!    answer arrives, only the pauses between its parts count.
+//! 8. A request for any node stays with the sender of the [preferred answer](super::answers). If
+//!    that is too slow, the others get the request in turn: each twice, because it may be lost.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -96,6 +99,11 @@ pub(super) struct Search {
     queried: Option<NodeId>,
     /// All nodes that this search has queried. The client also sends queries for other purposes.
     all_queried: BTreeSet<NodeId>,
+    /// The number of copies that were sent because an answer was too slow.
+    trials: usize,
+    /// The sender and the time of the latest part of an answer, and the longest pause of a sender.
+    latest_part: Option<(NodeId, Time)>,
+    longest_pause: Duration,
     hops: u32,
     last_response: LastResponse,
     steps: Vec<Step>,
@@ -122,6 +130,9 @@ impl Search {
             closed: BTreeSet::new(),
             queried: None,
             all_queried: BTreeSet::new(),
+            trials: 0,
+            latest_part: None,
+            longest_pause: Duration::ZERO,
             hops: 0,
             last_response: LastResponse::Nothing,
             steps: Vec::new(),
@@ -204,6 +215,36 @@ impl Search {
         self.info.long.get_or_insert_default();
         self.grace_end = self.grace_end.max(self.grace_end_from(now));
         self.due = now + self.interval(now, self.info.timeout);
+    }
+
+    /// The same for a part of this node's reply.
+    pub(super) fn on_part_of_answer(&mut self, now: Time, from: NodeId) {
+        if let Some((sender, at)) = self.latest_part.replace((from, now))
+            && sender == from
+        {
+            self.longest_pause = self.longest_pause.max(now.since(at));
+        }
+        self.on_progress(now);
+    }
+
+    /// The client prefers the answer of this node. Returns whether that is the current one now.
+    pub(super) fn follow_sender(&mut self, id: NodeId) -> bool {
+        let follows = self.info.target == Target::Any && self.nodes.contains(&id);
+        if follows {
+            (self.current, self.state) = (id, CopyState::Unknown);
+        }
+        follows
+    }
+
+    /// The answer of this node would not arrive in time (rule 8).
+    pub(super) fn on_slow_sender(&mut self, now: Time, id: NodeId) {
+        let others = self.nodes.iter().filter(|other| **other != id);
+        if self.info.target == Target::Any
+            && let Some(&next) = others.clone().chain(others).nth(self.trials)
+        {
+            self.trials += 1;
+            self.send_to(now, next);
+        }
     }
 
     /// No process listens at the address of this node.
@@ -431,7 +472,9 @@ impl Search {
     /// of datagrams grows with the logarithm of an outage (rule 7).
     fn interval(&self, now: Time, at_least: Duration) -> Duration {
         let taken = now.since(self.begun);
-        let wait = taken.min(SLOW.max(taken / 4)).clamp(at_least, LONGEST);
+        let silence = self.latest_part.map_or(taken, |(_, at)| now.since(at));
+        let grown = (silence / 4).max(2 * self.longest_pause).min(taken / 4);
+        let wait = taken.min(SLOW.max(grown)).clamp(at_least, LONGEST);
         wait.mul_f64(self.info.stretch)
     }
 

@@ -10,7 +10,10 @@ use socket2::SockRef;
 use super::config::ClientConfig;
 use crate::peers::{HostLookups, NodeAddress, Resolver};
 use crate::random;
-use crate::socket::{ClientDatagrams, Socket, any_address};
+use crate::socket::{ClientDatagrams, Datagrams, Socket, any_address};
+
+/// The receive buffer for which a client asks, in bytes. It limits the window of a long answer.
+const RECEIVE_BUFFER: usize = 512 << 10;
 
 /// The surroundings of a client.
 pub struct ClientSystem {
@@ -32,6 +35,10 @@ impl ClientSystem {
     pub(super) fn open(config: &ClientConfig) -> io::Result<ClientSystem> {
         let (socket, local) = open_socket(config)?;
         socket.report_closed_ports();
+        if socket.receive_buffer() < RECEIVE_BUFFER {
+            // With a smaller one, long answers only take more round trips.
+            let _ = SockRef::from(&socket.udp).set_recv_buffer_size(RECEIVE_BUFFER);
+        }
         Ok(ClientSystem {
             socket: Box::new(socket),
             local,

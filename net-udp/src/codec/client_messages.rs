@@ -88,7 +88,7 @@ pub enum Outcome {
     /// The reply from the session.
     Session(SessionReply),
     /// The answer to a read.
-    Value(Bytes),
+    Value(#[serde(deserialize_with = "biglock::codec::read_bytes")] Bytes),
     /// The members and the leader.
     Members {
         /// The members.

@@ -7,9 +7,10 @@ use bytes::{Buf, Bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::client_messages::{AnyAsk, ClientReply, ClientRequest};
+use super::client_messages::{AnyAsk, ClientReply, ClientRequest, Outcome};
 use super::header::Invalid;
 use super::header::kind::{CLIENT_REPLY, CLIENT_REQUEST, MESSAGES};
+use crate::joined::Joined;
 
 /// The maximum length of a command, a question or an answer, in bytes.
 pub const MAX_LONG: usize = 16 << 20;
@@ -66,6 +67,32 @@ pub fn reply_content(reply: &ClientReply) -> Vec<u8> {
     let mut content = Vec::with_capacity(reply.outcome.size() as usize + 256);
     append(&mut content, &(CLIENT_REPLY, reply));
     content
+}
+
+/// The same for the answer to a read, without a copy of it.
+pub(crate) fn answer_content((client, xid): (u64, u64), answer: Joined) -> Joined {
+    let outcome = Outcome::Value(Bytes::new());
+    fill(
+        reply_content(&ClientReply {
+            client,
+            xid,
+            outcome,
+        }),
+        answer,
+    )
+}
+
+/// Takes the encoding of a value that ends with an empty byte string, and fills that string.
+pub(crate) fn fill(mut encoded: Vec<u8>, bytes: Joined) -> Joined {
+    let length = encoded.last_chunk_mut().expect("it ends with a length");
+    *length = (bytes.len() as u64).to_be_bytes();
+    bytes.behind(encoded)
+}
+
+/// The client and the number of the request, if this is the beginning of the content of a reply.
+pub(crate) fn request_of_reply(beginning: &[u8]) -> Option<(u64, u64)> {
+    let mut rest = beginning.strip_prefix(&[CLIENT_REPLY])?;
+    Some((rest.try_get_u64().ok()?, rest.try_get_u64().ok()?))
 }
 
 /// Decodes the content of a transfer from `from` to `to`. Commands share its memory.

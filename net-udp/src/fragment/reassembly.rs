@@ -50,9 +50,21 @@ struct Incoming {
     next: u32,
     /// The fragments after it.
     later: BTreeMap<u32, Box<[u8]>>,
+    /// The number of bytes in both.
+    arrived: usize,
     /// When the latest fragment arrived.
     used: Time,
     complete: bool,
+}
+
+/// How far a transfer has come.
+pub(crate) struct Incomplete<'a> {
+    pub(crate) transfer: u64,
+    /// The bytes before the first missing fragment.
+    pub(crate) beginning: &'a [u8],
+    /// The number of bytes that have arrived, and that of all.
+    pub(crate) arrived: usize,
+    pub(crate) total: usize,
 }
 
 impl Reassembler {
@@ -111,6 +123,7 @@ impl Reassembler {
         if fragment.index > arrival.next {
             if let Entry::Vacant(place) = arrival.later.entry(fragment.index) {
                 place.insert(fragment.bytes.into());
+                arrival.arrived += fragment.bytes.len();
                 self.held += fragment.bytes.len() + BESIDE;
             }
             return None;
@@ -120,6 +133,7 @@ impl Reassembler {
         (arrival.content).reserve_exact(capacity - arrival.content.len());
         self.held += arrival.content.capacity();
         arrival.append(fragment.bytes);
+        arrival.arrived += fragment.bytes.len();
         while let Some(bytes) = arrival.later.remove(&arrival.next) {
             arrival.append(&bytes);
             self.held -= bytes.len() + BESIDE;
@@ -193,8 +207,32 @@ impl Reassembler {
 
     fn forget(&mut self, from: Source) {
         if let Some(arrival) = self.from.remove(&from) {
-            let later = arrival.later.values().map(|bytes| bytes.len() + BESIDE);
-            self.held -= arrival.content.capacity() + later.sum::<usize>();
+            self.held -= arrival.memory();
+        }
+    }
+
+    /// The transfer of this sender, unless it is complete or declined.
+    pub(crate) fn incomplete(&self, from: Source) -> Option<Incomplete<'_>> {
+        let arrival = self.from.get(&from).filter(|arrival| !arrival.complete)?;
+        Some(Incomplete {
+            transfer: arrival.transfer,
+            beginning: &arrival.content,
+            arrived: arrival.arrived,
+            total: arrival.total as usize,
+        })
+    }
+
+    /// Drops the transfer of this sender, and acknowledges all of it, so that the sender stops.
+    pub(crate) fn decline(&mut self, from: Source) {
+        let Some(arrival) = self.from.get_mut(&from) else {
+            return;
+        };
+        self.held -= arrival.memory();
+        (arrival.content, arrival.later) = Default::default();
+        arrival.next = arrival.total.div_ceil(arrival.size.into());
+        arrival.complete = true;
+        if !self.unacked.contains(&from) {
+            self.unacked.push(from);
         }
     }
 
@@ -233,6 +271,11 @@ impl Incoming {
             capacity if length <= capacity => capacity,
             capacity => (2 * capacity).min(self.total as usize).max(length),
         }
+    }
+
+    fn memory(&self) -> usize {
+        let later = self.later.values().map(|bytes| bytes.len() + BESIDE);
+        self.content.capacity() + later.sum::<usize>()
     }
 
     fn append(&mut self, bytes: &[u8]) {

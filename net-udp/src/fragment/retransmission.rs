@@ -4,10 +4,10 @@
 use std::collections::VecDeque;
 
 use biglock::Time;
-use bytes::Bytes;
 
 use super::congestion::{Path, Round};
 use crate::codec::{Ack, BESIDE_FRAGMENT, Fragment};
+use crate::joined::Joined;
 
 /// A fragment is lost if one that was sent this much later has arrived. Networks rarely reorder
 /// more.
@@ -17,7 +17,7 @@ const REORDERED: u32 = 3;
 #[derive(Debug, Default)]
 pub(super) struct OutgoingMessage {
     id: u64,
-    pub(super) content: Bytes,
+    pub(super) content: Joined,
     /// The length of a fragment.
     size: usize,
     /// Whether each fragment has arrived. The ones before `first` have.
@@ -57,7 +57,7 @@ struct Flight {
 }
 
 impl OutgoingMessage {
-    pub(super) fn new(now: Time, id: u64, content: Bytes, path: &Path) -> OutgoingMessage {
+    pub(super) fn new(now: Time, id: u64, content: Joined, path: &Path) -> OutgoingMessage {
         let size = path.datagram - BESIDE_FRAGMENT;
         let count = content.len().div_ceil(size);
         OutgoingMessage {
@@ -71,6 +71,16 @@ impl OutgoingMessage {
             last_ack: now,
             ..OutgoingMessage::default()
         }
+    }
+
+    /// The number of the transfer, and the position of its first fragment without an ack.
+    pub(super) fn first_missing(&self) -> (u64, u32) {
+        (self.id, self.first as u32)
+    }
+
+    /// Whether at most an eighth of it has left.
+    pub(super) fn has_hardly_begun(&self) -> bool {
+        self.unsent * 8 <= self.arrived.len()
     }
 
     /// When the next fragment leaves unless an ack arrives.
@@ -92,7 +102,7 @@ impl OutgoingMessage {
     }
 
     /// The next fragment that the window and the pace permit: a lost one, or else a new one.
-    pub(super) fn next_fragment(&mut self, now: Time, path: &mut Path) -> Option<Fragment<Bytes>> {
+    pub(super) fn next_fragment(&mut self, now: Time, path: &mut Path) -> Option<Fragment<Joined>> {
         if self.urgent == 0 && !(self.has_room(path) && path.next_departure() <= now) {
             return None;
         }

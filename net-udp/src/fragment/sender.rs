@@ -11,6 +11,7 @@ use fastrand::Rng;
 use super::congestion::{LOOPBACK_DATAGRAM, Path};
 use super::retransmission::OutgoingMessage;
 use crate::codec::{Fragment, Part, STATUS_DATAGRAM};
+use crate::joined::Joined;
 
 /// After this many timeouts in sequence, long datagrams may no longer arrive.
 const TIMEOUTS_UNTIL_SHORTER: u32 = 4;
@@ -50,11 +51,20 @@ impl SenderFactory {
         };
         FragmentSender::new(longest, self.safe_datagram, self.random.u32(..))
     }
+
+    /// On loopback, a late ack shows a busy client. Elsewhere it may show a link that is too slow
+    /// for long datagrams, which would delay heartbeats.
+    pub(crate) fn for_client(&mut self, address: SocketAddr) -> FragmentSender {
+        FragmentSender {
+            forgives_lateness: address.ip().is_loopback(),
+            ..self.to(address)
+        }
+    }
 }
 
 /// Sends messages to one receiver, one after the other.
 #[derive(Debug)]
-pub(crate) struct FragmentSender {
+pub struct FragmentSender {
     path: Path,
     /// The number of the next message.
     next: u64,
@@ -66,6 +76,13 @@ pub(crate) struct FragmentSender {
     /// Whether a handshake is permitted, if each needs that until the receiver has answered one.
     permit: Option<bool>,
     message: Option<OutgoingMessage>,
+    /// Each length of datagrams that this message has given up, with the fragment that was missed.
+    suspects: Vec<(usize, (u64, u32))>,
+    /// A length that has arrived after all: the receiver was only late. The next message uses it.
+    proven: Option<usize>,
+    /// Whether such a proof counts, and whether the current message has begun again for one.
+    forgives_lateness: bool,
+    has_restarted: bool,
 }
 
 /// Whether the receiver supports fragments.
@@ -83,23 +100,27 @@ enum Contact {
 }
 
 /// A datagram to send.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Packet {
+#[derive(Debug)]
+pub enum Packet {
+    /// See [`Part::Greeting`].
+    #[allow(missing_docs, reason = "they are described there")]
     Handshake { number: u32, length: u32 },
-    Fragment(Fragment<Bytes>),
+    /// A part of the message.
+    Fragment(Fragment<Joined>),
 }
 
 impl Packet {
-    pub(crate) fn part(&self) -> Part<'_> {
+    /// The same for the encoder. It may copy the fragment, so call it without a lock.
+    pub fn part(&mut self) -> Part<'_> {
         match self {
-            &Packet::Handshake { number, length } => Part::Greeting { number, length },
+            &mut Packet::Handshake { number, length } => Part::Greeting { number, length },
             Packet::Fragment(fragment) => Part::Piece(Fragment {
                 transfer: fragment.transfer,
                 number: fragment.number,
                 total: fragment.total,
                 size: fragment.size,
                 index: fragment.index,
-                bytes: &fragment.bytes,
+                bytes: fragment.bytes.contiguous(),
             }),
         }
     }
@@ -108,7 +129,7 @@ impl Packet {
 impl FragmentSender {
     /// A sender whose datagrams have up to `longest` bytes. `random` distinguishes it from those
     /// of other processes at the same address.
-    pub(super) fn new(longest: usize, safe: usize, random: u32) -> FragmentSender {
+    pub fn new(longest: usize, safe: usize, random: u32) -> FragmentSender {
         FragmentSender {
             path: Path::new(longest, safe),
             next: u64::from(random) << 32,
@@ -117,11 +138,24 @@ impl FragmentSender {
             short_next: false,
             permit: None,
             message: None,
+            suspects: Vec::new(),
+            proven: None,
+            forgives_lateness: false,
+            has_restarted: false,
         }
     }
 
     /// Begins to send a message. An earlier one that is incomplete is abandoned.
-    pub(crate) fn begin(&mut self, now: Time, content: Bytes) {
+    pub fn begin(&mut self, now: Time, content: Bytes) {
+        self.begin_joined(now, content.into());
+    }
+
+    pub(crate) fn begin_joined(&mut self, now: Time, content: Joined) {
+        if let Some(length) = self.proven.take() {
+            self.path.datagram = self.path.datagram.max(length);
+        }
+        self.suspects.clear();
+        self.has_restarted = false;
         self.path.resume(now);
         let tries_longer = match self.contact {
             Contact::Unknown => true,
@@ -136,7 +170,7 @@ impl FragmentSender {
         self.start(now, content);
     }
 
-    fn start(&mut self, now: Time, content: Bytes) -> &mut OutgoingMessage {
+    fn start(&mut self, now: Time, content: Joined) -> &mut OutgoingMessage {
         self.next += 1;
         let message = OutgoingMessage::new(now, self.next, content, &self.path);
         self.message.insert(message)
@@ -160,7 +194,7 @@ impl FragmentSender {
 
     /// Permits one handshake to a receiver that has answered none. From now on, each needs this
     /// call.
-    pub(crate) fn permit_handshake(&mut self) {
+    pub fn permit_handshake(&mut self) {
         self.permit = Some(true);
     }
 
@@ -169,7 +203,7 @@ impl FragmentSender {
     }
 
     /// Whether a message is being sent.
-    pub(crate) fn is_busy(&self) -> bool {
+    pub fn is_busy(&self) -> bool {
         self.message.is_some()
     }
 
@@ -206,8 +240,17 @@ impl FragmentSender {
         self.contact = Contact::Unknown;
     }
 
+    /// Abandons the current message if its receiver counts as gone. Returns whether it does.
+    pub fn give_up(&mut self, now: Time) -> bool {
+        let is_gone = self.ack_deadline().is_some_and(|end| end <= now);
+        if is_gone {
+            self.abandon();
+        }
+        is_gone
+    }
+
     /// When to call [`poll`](FragmentSender::poll) again although nothing has arrived.
-    pub(crate) fn due(&self) -> Option<Time> {
+    pub fn due(&self) -> Option<Time> {
         if self.lacks_permit() {
             return self.ack_deadline();
         }
@@ -219,7 +262,7 @@ impl FragmentSender {
     }
 
     /// The next datagram to send now.
-    pub(crate) fn poll(&mut self, now: Time) -> Option<Packet> {
+    pub fn poll(&mut self, now: Time) -> Option<Packet> {
         if !self.is_busy() || self.lacks_permit() {
             return None;
         }
@@ -258,7 +301,7 @@ impl FragmentSender {
     }
 
     /// Handles a handshake reply or an ack. Returns whether the message has arrived completely.
-    pub(crate) fn on_reply(&mut self, now: Time, reply: &Part<'_>) -> bool {
+    pub fn on_reply(&mut self, now: Time, reply: &Part<'_>) -> bool {
         match reply {
             &Part::GreetingReply {
                 number,
@@ -269,6 +312,11 @@ impl FragmentSender {
                 false
             }
             Part::Receipt(ack) => {
+                let has_arrived =
+                    |(transfer, missed)| ack.transfer == transfer && ack.next > missed;
+                if let Some(&(length, _)) = self.suspects.iter().find(|(_, it)| has_arrived(*it)) {
+                    self.on_late_arrival(now, length);
+                }
                 let is_done =
                     |message: &mut OutgoingMessage| message.on_ack(now, ack, &mut self.path);
                 self.message.take_if(is_done).is_some()
@@ -288,6 +336,9 @@ impl FragmentSender {
             } => (until, answered),
             // The message was given up too early. The next one gets more time.
             Contact::Unknown => return self.path.measured(now, round_trip),
+            Contact::Known(_) if length == self.path.longest => {
+                return self.on_late_arrival(now, length);
+            }
             Contact::Known(_) => return,
         };
         if !*answered && (length == STATUS_DATAGRAM || length == self.path.least) {
@@ -313,6 +364,20 @@ impl FragmentSender {
         }
     }
 
+    /// A datagram of this length has arrived after all. A message that has hardly begun uses such
+    /// ones at once, but only one time, so that it ends.
+    fn on_late_arrival(&mut self, now: Time, length: usize) {
+        if !self.forgives_lateness || length <= self.path.datagram {
+            return;
+        }
+        self.proven = self.proven.max(Some(length));
+        let restarts = |it: &mut OutgoingMessage| !self.has_restarted && it.has_hardly_begun();
+        if let Some(message) = self.message.take_if(restarts) {
+            (self.path.datagram, self.has_restarted) = (length, true);
+            self.start(now, message.content);
+        }
+    }
+
     /// Repeats fragments. After several timeouts, begins again with shorter datagrams.
     fn time_out(&mut self, now: Time) {
         let Some(message) = &mut self.message else {
@@ -325,6 +390,8 @@ impl FragmentSender {
             (TIMEOUTS_UNTIL_LEAST, self.path.least)
         };
         if message.timeouts >= limit && self.path.datagram > shorter {
+            self.suspects
+                .push((self.path.datagram, message.first_missing()));
             self.path.datagram = shorter;
             self.contact = Contact::Known(now);
             let (content, last_ack) = (message.content.clone(), message.last_ack);

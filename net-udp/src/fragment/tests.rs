@@ -120,7 +120,7 @@ impl World {
 
     /// Advances to the next event. Returns false if nothing will happen.
     fn step(&mut self) -> bool {
-        while let Some(packet) = self.sender.poll(self.now) {
+        while let Some(mut packet) = self.sender.poll(self.now) {
             self.put(true, &packet.part());
         }
         let next = self.wire.first_key_value().map(|((at, _), _)| *at);
@@ -293,6 +293,34 @@ fn long_datagrams_survive_a_smaller_path_mtu() {
 
 /// A network with a limit below that of IPv6, which drops fragments and reports nothing. The limit
 /// applies from the beginning, and then from the middle of a transfer on.
+/// A busy machine pauses the receiver at each step of a transfer, also between the handshakes.
+#[test]
+fn a_late_client_on_loopback_keeps_its_long_datagrams() {
+    let (longest, message) = (LOOPBACK_DATAGRAM, vec![7; 200_000]);
+    for (steps, pause) in (0..12).flat_map(|steps| [(steps, 100), (steps, 900)]) {
+        let mut world = World::new(1, longest, Network { longest, ..FAST });
+        let mut senders = SenderFactory {
+            max_datagram: SAFE_DATAGRAM,
+            safe_datagram: SAFE_DATAGRAM,
+            random: Rng::with_seed(1),
+        };
+        world.sender = senders.for_client(source(1).1);
+        world.sender.begin(world.now, message.clone().into());
+        (0..steps).for_each(|_| assert!(world.step()));
+        world.free[0] = world.now + pause * MILLISECOND;
+        world.network.queue = 1 << 30;
+        assert!((0..10_000).any(|_| !world.step()));
+        assert_eq!(world.got.first(), Some(&message));
+        let before = world.sent;
+        world.transfer(&message);
+        let datagrams = world.sent - before;
+        assert!(
+            datagrams < 20,
+            "{datagrams} after {steps} steps, {pause} ms"
+        );
+    }
+}
+
 #[test]
 fn messages_survive_a_network_that_carries_only_short_datagrams() {
     let message = content(&mut Rng::with_seed(1), 100_000);

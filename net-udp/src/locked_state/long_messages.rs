@@ -6,8 +6,7 @@
 //! Only this layer sends lost data again. The leader does that if the reply to a *loss check* shows
 //! a gap, so a queue drops the probes for data that it still has.
 //!
-//! The source address of a request may be forged. So until a client has answered a handshake, it
-//! gets one for each of its requests, and nothing else of a long reply.
+//! The [replies to clients](super::long_replies) share the thread that sends, and its alarm.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -17,9 +16,12 @@ use biglock::raft::Body;
 use biglock::{Message, NodeId, Term, Time};
 use bytes::Bytes;
 
+use super::long_replies::LongReplies;
+use super::requests::RequestId;
 use crate::codec::{NO_NODE, Part, size_of};
 use crate::compat::old_nodes::OldNodes;
 use crate::fragment::{FragmentSender, Packet, SenderFactory};
+use crate::joined::Joined;
 
 /// The waiting messages that are sent together: up to this many bytes, and this many windows. The
 /// link is idle for a round trip after a transfer, but its first message arrives with its last.
@@ -28,12 +30,6 @@ const WINDOWS_TOGETHER: usize = 8;
 
 /// The number of datagrams that are taken from a queue at once.
 const AT_ONCE: usize = 16;
-
-/// The maximum size of the replies that are being sent to clients, in bytes.
-const MAX_REPLIES: usize = 128 << 20;
-
-/// The number of clients whose queues are kept.
-const MAX_CLIENTS: usize = 256;
 
 /// A receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,6 +58,7 @@ impl To {
 /// The long messages to all receivers.
 pub(crate) struct LongMessages {
     to: BTreeMap<To, Queue>,
+    replies: LongReplies,
     senders: SenderFactory,
     /// Whether a thread sends datagrams now. Two at a time would reorder them.
     sending: bool,
@@ -71,12 +68,12 @@ pub(crate) struct LongMessages {
 }
 
 /// Messages and their encoding. They may be long, so they are freed without the lock.
-type Discarded = Vec<(Vec<Message>, Bytes)>;
+pub(super) type Discarded = Vec<(Vec<Message>, Joined)>;
 
 /// Datagrams to send. If there are any, the thread calls [`sent`](LongMessages::sent) afterwards.
 pub(crate) type Packets = Vec<(To, SocketAddr, Packet)>;
 
-/// The messages to one receiver.
+/// The messages to one node.
 struct Queue {
     address: SocketAddr,
     sender: FragmentSender,
@@ -87,9 +84,6 @@ struct Queue {
     /// The Raft messages that are being sent, and those that wait.
     current: Vec<Message>,
     waiting: Vec<Message>,
-    /// The number of the request whose reply is being sent to a client.
-    reply: Option<u64>,
-    used: Time,
     /// The latest heartbeat round that has left for this node.
     round: Option<Round>,
 }
@@ -142,6 +136,7 @@ impl LongMessages {
     pub(crate) fn new(senders: SenderFactory) -> LongMessages {
         LongMessages {
             to: BTreeMap::new(),
+            replies: LongReplies::default(),
             senders,
             sending: false,
             alarm: Time::NEVER,
@@ -170,13 +165,13 @@ impl LongMessages {
 
     pub(crate) fn is_idle(&self) -> bool {
         let is_idle = |queue: &Queue| !queue.is_busy() && queue.content.is_empty();
-        !self.sending && self.to.values().all(is_idle)
+        !self.sending && self.replies.due().is_none() && self.to.values().all(is_idle)
     }
 
     /// Adds a message to a node.
-    pub(crate) fn add(&mut self, now: Time, address: SocketAddr, message: Message) {
+    pub(crate) fn add(&mut self, address: SocketAddr, message: Message) {
         let queue = self.to.entry(To::Node(message.to));
-        let queue = queue.or_insert_with(|| Queue::new(self.senders.to(address), address, now));
+        let queue = queue.or_insert_with(|| Queue::new(self.senders.to(address), address));
         if queue.address != address {
             queue.end_current(&mut self.discarded);
             (queue.address, queue.sender) = (address, self.senders.to(address));
@@ -185,42 +180,28 @@ impl LongMessages {
         self.alarm = self.due();
     }
 
-    /// Sends the reply to a client. `xid` is the number of its request. Returns false, and does
-    /// nothing, if too many replies are being sent.
+    /// Sends the reply to a request. Returns false, and does nothing, if too many are being sent.
     pub(crate) fn reply(
         &mut self,
         now: Time,
-        address: SocketAddr,
-        xid: u64,
-        content: &Bytes,
+        to: (SocketAddr, RequestId),
+        content: &Joined,
     ) -> bool {
-        let client = To::Client(address);
-        let replies = self.to.iter().filter(|(_, queue)| queue.reply.is_some());
-        let others = replies.filter(|(to, _)| **to != client);
-        let size: usize = others.map(|(_, queue)| queue.content.len()).sum();
-        if size + content.len() > MAX_REPLIES {
-            return false;
-        }
-        self.limit_clients();
-        let queue = self.to.entry(client);
-        let queue = queue.or_insert_with(|| Queue::new(self.senders.to(address), address, now));
-        queue.used = now;
-        queue.sender.permit_handshake();
-        if queue.reply != Some(xid) {
-            queue.end_current(&mut self.discarded);
-            queue.reply = Some(xid);
-            queue.begin(now, content);
-        }
+        let (senders, discarded) = (&mut self.senders, &mut self.discarded);
+        let has_room = self.replies.begin(now, to, content, senders, discarded);
         self.alarm = self.due();
-        true
+        has_room
     }
 
-    /// A client asks about its request, so it may have missed the handshake.
+    /// Whether the reply to this request is on its way to this address.
+    pub(crate) fn answers(&self, address: SocketAddr, id: RequestId) -> bool {
+        self.replies.answers(address, id)
+    }
+
+    /// A client repeats its request or asks about it, so it may have missed the handshake.
     pub(crate) fn permit_handshake(&mut self, address: SocketAddr) {
-        if let Some(queue) = self.to.get_mut(&To::Client(address)) {
-            queue.sender.permit_handshake();
-            self.alarm = self.due();
-        }
+        self.replies.permit_handshake(address);
+        self.alarm = self.due();
     }
 
     /// Begins to send the messages of a [`Step::Begin`], unless they were discarded meanwhile.
@@ -237,7 +218,9 @@ impl LongMessages {
     /// arrived completely.
     pub(crate) fn on_reply(&mut self, now: Time, to: To, reply: &Part<'_>) -> (Packets, usize) {
         let mut arrived = 0;
-        if let Some(queue) = self.to.get_mut(&to) {
+        if let To::Client(address) = to {
+            (self.replies).on_reply(now, address, reply, &mut self.discarded);
+        } else if let Some(queue) = self.to.get_mut(&to) {
             queue.ready = true;
             if queue.sender.on_reply(now, reply) {
                 arrived = queue.current.len();
@@ -280,12 +263,14 @@ impl LongMessages {
         let mut packets = Vec::new();
         if !self.sending {
             for (to, queue) in &mut self.to {
-                queue.give_up(now, &mut self.discarded);
-                let before = packets.len();
-                let next = std::iter::from_fn(|| queue.sender.poll(now)).take(AT_ONCE);
-                packets.extend(next.map(|packet| (*to, queue.address, packet)));
-                queue.ready = packets.len() - before == AT_ONCE;
+                // Raft repeats what matters.
+                if queue.sender.give_up(now) {
+                    queue.clear(&mut self.discarded);
+                }
+                let to = (*to, queue.address);
+                queue.ready = take_packets(now, &mut queue.sender, to, &mut packets);
             }
+            self.replies.poll(now, &mut packets, &mut self.discarded);
             self.sending = !packets.is_empty();
         }
         self.alarm = self.due();
@@ -310,7 +295,8 @@ impl LongMessages {
             Some(_) if queue.ready => Some(Time::ZERO),
             timeout => timeout,
         };
-        let times = self.to.values().filter_map(due);
+        let replies = self.replies.due().filter(|_| !self.sending);
+        let times = self.to.values().filter_map(due).chain(replies);
         times.min().unwrap_or(Time::NEVER)
     }
 
@@ -320,29 +306,19 @@ impl LongMessages {
 
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         for queue in self.to.values() {
-            if queue.sender.is_busy() && queue.current.is_empty() && queue.reply.is_none() {
-                return Err("a queue sends only the current messages or the current reply");
+            if queue.sender.is_busy() && queue.current.is_empty() {
+                return Err("a queue sends only the current messages");
             }
             if queue.sender.is_busy() == queue.content.is_empty() {
                 return Err("the content of a message is kept exactly while it is sent");
             }
         }
-        Ok(())
-    }
-
-    /// Forgets the client that was idle the longest, if there are too many.
-    fn limit_clients(&mut self) {
-        let clients = self.to.iter().filter(|(to, _)| matches!(to, To::Client(_)));
-        if clients.clone().count() >= MAX_CLIENTS {
-            let idle = clients.filter(|(_, queue)| !queue.sender.is_busy());
-            let oldest = idle.min_by_key(|(_, queue)| queue.used).map(|(to, _)| *to);
-            oldest.map(|to| self.to.remove(&to));
-        }
+        self.replies.check()
     }
 }
 
 impl Queue {
-    fn new(sender: FragmentSender, address: SocketAddr, now: Time) -> Queue {
+    fn new(sender: FragmentSender, address: SocketAddr) -> Queue {
         Queue {
             address,
             sender,
@@ -350,8 +326,6 @@ impl Queue {
             ready: false,
             current: Vec::new(),
             waiting: Vec::new(),
-            reply: None,
-            used: now,
             round: None,
         }
     }
@@ -372,8 +346,7 @@ impl Queue {
     /// Ends the transfer, so that a late ack for it cannot confirm the next messages.
     fn end_current(&mut self, discarded: &mut Discarded) {
         self.sender.cancel();
-        self.reply = None;
-        discarded.push((take(&mut self.current), take(&mut self.content)));
+        discarded.push((take(&mut self.current), take(&mut self.content).into()));
     }
 
     fn clear(&mut self, discarded: &mut Discarded) {
@@ -396,7 +369,10 @@ impl Queue {
             let follows = |earlier: &mut Message| {
                 entries(earlier).is_some_and(|(earlier, _)| earlier >= first)
             };
-            discarded.push((self.waiting.extract_if(.., follows).collect(), Bytes::new()));
+            discarded.push((
+                self.waiting.extract_if(.., follows).collect(),
+                Joined::default(),
+            ));
         }
         self.waiting.push(message);
     }
@@ -411,14 +387,19 @@ impl Queue {
         let count = fitting.count().max(1);
         self.current.extend(self.waiting.drain(..count));
     }
+}
 
-    /// Abandons a message whose receiver is silent. Raft and clients repeat what matters.
-    fn give_up(&mut self, now: Time, discarded: &mut Discarded) {
-        if self.sender.ack_deadline().is_some_and(|end| end <= now) {
-            self.sender.abandon();
-            self.clear(discarded);
-        }
-    }
+/// Adds the next datagrams of a sender. Returns whether it may have more.
+pub(super) fn take_packets(
+    now: Time,
+    sender: &mut FragmentSender,
+    (to, address): (To, SocketAddr),
+    packets: &mut Packets,
+) -> bool {
+    let before = packets.len();
+    let next = std::iter::from_fn(|| sender.poll(now)).take(AT_ONCE);
+    packets.extend(next.map(|packet| (to, address, packet)));
+    packets.len() - before == AT_ONCE
 }
 
 /// The round of an AppendEntries without entries.

@@ -3,7 +3,7 @@
 use biglock::lock::catch_panic;
 use biglock::node::SnapshotTaken;
 use biglock::raft::{ChangeRefused, ProposalRefused, TransferRefused};
-use biglock::{Bytes, NodeId, ProposeError, ReadError, Stopped, TransferError};
+use biglock::{NodeId, ProposeError, ReadError, Stopped, TransferError};
 
 use crate::codec::{Outcome, Refused};
 
@@ -25,15 +25,14 @@ pub(super) fn propose_failed(why: &ProposeError) -> Outcome {
 
 /// Runs a reader. Its panic is a refusal that every client can decode, so that none repeats the
 /// request. A client without long replies is of release 0.1.0, and knows no refusal with a text.
-pub(super) fn read(reader: impl FnOnce() -> Bytes, long_reply: bool) -> Outcome {
-    match catch_panic(reader) {
-        Ok(answer) => Outcome::Value(answer),
-        Err(_) if !long_reply => Outcome::Refused(Refused::NoReads),
-        Err(message) => {
-            let why = format!("the reader of the node panicked: {message:.500}");
-            Outcome::Refused(Refused::Address { why })
+pub(super) fn read<A>(reader: impl FnOnce() -> A, long_reply: bool) -> Result<A, Outcome> {
+    catch_panic(reader).map_err(|message| {
+        if !long_reply {
+            return Outcome::Refused(Refused::NoReads);
         }
-    }
+        let why = format!("the reader of the node panicked: {message:.500}");
+        Outcome::Refused(Refused::Address { why })
+    })
 }
 
 pub(super) fn read_failed(why: &ReadError) -> Outcome {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::held::Notice;
 use crate::codec::{self, ClientReply, MAX_LONG, MemberInfo, Outcome, leader_query};
 use crate::compat::log_targets::SERVER;
+use crate::joined::Joined;
 use crate::link::Link;
 use crate::locked_state::TransportState;
 use crate::locked_state::requests::RequestId;
@@ -37,12 +38,46 @@ impl OpenRequest {
     }
 
     /// Sends the reply, and removes the request from the pending ones.
-    pub(super) fn reply(&self, outside: &Outside, mut outcome: Outcome) {
-        let (link, outside) = (&*self.link, &mut outside.again());
-        link.enter(outside, "finish a request", |state| {
+    pub(super) fn reply(&self, outside: &Outside, outcome: Outcome) {
+        let outside = &mut outside.again();
+        let outcome = self.finish(outside, outcome);
+        self.send(outside, outcome);
+    }
+
+    /// The same for the answer to a read. A long one is not copied.
+    pub(super) fn answer(&self, outside: &Outside, mut answer: Joined) {
+        let size = answer.len();
+        if size > MAX_LONG {
+            return self.reply(outside, Outcome::AnswerTooLarge { size: size as u64 });
+        }
+        if size <= self.link.safe_datagram || !self.long_reply {
+            return self.reply(outside, Outcome::Value(answer.contiguous().clone()));
+        }
+        let outside = &mut outside.again();
+        let without_room = self.finish(outside, Outcome::Busy);
+        if !self.queue(outside, &codec::answer_content(self.id, answer)) {
+            self.send(outside, without_room);
+        }
+    }
+
+    fn finish(&self, outside: &mut Outside, mut outcome: Outcome) -> Outcome {
+        self.link.enter(outside, "finish a request", |state| {
             state.requests.pending.remove(&self.id);
             self.add_addresses(state, &mut outcome);
         });
+        outcome
+    }
+
+    /// Returns whether there is room for this long reply.
+    fn queue(&self, outside: &mut Outside, content: &Joined) -> bool {
+        self.link.enter(outside, "queue a long reply", |state| {
+            let now = state.now();
+            state.long.reply(now, (self.from, self.id), content)
+        })
+    }
+
+    fn send(&self, outside: &mut Outside, outcome: Outcome) {
+        let link = &*self.link;
         let ((client, xid), to) = (self.id, self.from);
         let mut reply = ClientReply {
             client,
@@ -57,11 +92,7 @@ impl OpenRequest {
             let is_long = length.is_none_or(|length| length > link.safe_datagram);
             if is_long && self.long_reply && size <= MAX_LONG as u64 {
                 let content = Bytes::from(codec::reply_content(&reply));
-                let has_room = link.enter(outside, "queue a long reply", |state| {
-                    let now = state.now();
-                    state.long.reply(now, to, xid, &content)
-                });
-                if has_room {
+                if self.queue(outside, &content.into()) {
                     return;
                 }
                 // The client asks again.

@@ -70,5 +70,14 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
     pending(&link, |all| all.retain(|(client, _)| *client != 9));
     handle(8, 4);
     assert_eq!(receive(), (4, no_leader()));
+
+    // A request is not processed again while its long reply is on its way.
+    let content = Joined::from(bytes::Bytes::from(vec![7; 2000]));
+    link.enter(&mut Outside::caller(), "test", |state| {
+        assert!(state.long.reply(Time::ZERO, (at, (8, 5)), &content));
+    });
+    handle(8, 5);
+    handle(8, 6);
+    assert_eq!(receive(), (6, no_leader()));
     node.shutdown().unwrap();
 }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::{fmt, io};
 
+use biglock::kv::KvStore;
 use biglock::lock::{Monitor, sync};
 use biglock::raft::{LongMessages as LongLimits, Members, ProcessCheck};
 use biglock::{Clock, Inbox, Message, NodeId, Outside, Transport, TransportError};
@@ -15,6 +16,7 @@ use super::lookups::Lookup;
 use super::process_checks::ProcessChecks;
 use super::receiver::Receiver;
 use super::sender::Sender;
+use crate::codec::kv_questions;
 use crate::codec::{self, Counters, MAX_LONG};
 use crate::compat::log_targets::ADDRESSES;
 use crate::link::Link;
@@ -112,7 +114,16 @@ impl UdpTransport {
         mut self,
         reader: impl Fn(&[u8]) -> Bytes + Send + Sync + 'static,
     ) -> UdpTransport {
-        self.reader = Some(Arc::new(reader));
+        self.reader = Some(Arc::new(move |question| reader(question).into()));
+        self
+    }
+
+    /// For the program: the same as a [`kv_reader`](crate::kv_reader), without its copy of a value.
+    #[doc(hidden)]
+    pub fn with_kv_reader(mut self, store: KvStore) -> UdpTransport {
+        self.reader = Some(Arc::new(move |question| {
+            kv_questions::answer(&store, question)
+        }));
         self
     }
 

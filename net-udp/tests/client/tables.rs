@@ -2,8 +2,11 @@
 //! of a rule's inputs. The nodes are scripted; `cargo verify real-client` has the shipped ones.
 
 mod binding;
+mod long_answers;
+mod near_timeout;
 mod network;
 mod node;
+mod sender;
 mod timeouts;
 
 use std::fmt::Debug;

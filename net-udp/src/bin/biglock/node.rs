@@ -17,7 +17,7 @@ use std::thread;
 use anyhow::{Context, anyhow, bail};
 use biglock::kv::KvStore;
 use biglock::{Clock, Node, Outside, StartError, Stopped, WaitError};
-use biglock_udp::{UdpConfig, UdpTransport, kv_reader};
+use biglock_udp::{UdpConfig, UdpTransport};
 use crossbeam_channel::Sender;
 use tracing_subscriber::prelude::*;
 
@@ -69,7 +69,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     udp.check_processes = settings.check_processes.unwrap_or(udp.check_processes);
     udp.keys = settings.keys.clone();
     let keys = KvStore::new();
-    let transport = UdpTransport::bind(udp)?.with_reader(kv_reader(keys.clone()));
+    let transport = UdpTransport::bind(udp)?.with_kv_reader(keys.clone());
     let storage = ReportingStorage::open(id, &settings.storage, events.as_ref())?;
     let is_new = storage.is_new;
     let is_first_start = is_new || matches!(settings.storage, StorageKind::Memory);

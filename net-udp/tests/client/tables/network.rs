@@ -11,6 +11,7 @@ use biglock::{Clock, Outside, Time};
 use biglock_udp::codec::SAFE_DATAGRAM;
 use biglock_udp::internals::{ClientDatagrams, ClientSystem, Datagrams, HostLookups, Received};
 use biglock_udp::{Client, ClientConfig, NodeAddress};
+use fastrand::Rng;
 
 use super::ms;
 use super::node::{Node, State};
@@ -28,6 +29,8 @@ pub type Nodes = BTreeMap<u64, Node>;
 
 enum Event {
     ToNode(u64, Vec<u8>),
+    /// It has crossed the slow link of its node.
+    AtLink(u64, Vec<u8>),
     FromNode(u64, Vec<u8>),
     Change(Box<dyn FnOnce(&mut Nodes) + Send>),
 }
@@ -38,6 +41,16 @@ pub struct Site {
     pub byte_time: Duration,
     /// Until when that link is in use, towards the nodes and back.
     link_in_use: [Time; 2],
+    /// The same for the link of each node.
+    uplink_in_use: BTreeMap<u64, Time>,
+    /// The share of datagrams that are lost before the client's link, in each direction.
+    pub loss_percent: u8,
+    random: Rng,
+    /// The bytes that have crossed that link towards the client, and those of each node.
+    pub carried: usize,
+    pub sent_by: BTreeMap<u64, usize>,
+    /// The first node that has sent so many bytes gets this state. Another one leads then.
+    pub failure: Option<(usize, State)>,
     /// In the order of their times.
     events: VecDeque<(Time, Event)>,
     closed_ports: VecDeque<SocketAddr>,
@@ -101,6 +114,7 @@ impl Site {
             let state = |nodes: &Nodes, host| nodes.get(&host).map_or(State::Killed, |it| it.state);
             match self.events.pop_front()?.1 {
                 Event::Change(change) => change(&mut self.nodes),
+                Event::AtLink(host, datagram) => self.send_to_client(host, datagram),
                 Event::FromNode(host, datagram) if state(&self.nodes, host) == State::Runs => {
                     return Some((host, datagram));
                 }
@@ -125,9 +139,40 @@ impl Site {
             replies.extend(node.take_replies(now).into_iter().map(|it| (*host, it)));
         }
         for (host, datagram) in replies {
-            let arrival = self.cross_link(1, datagram.len());
-            self.schedule(arrival, Event::FromNode(host, datagram));
+            let time = self.nodes[&host].byte_time * datagram.len() as u32;
+            let in_use = self.uplink_in_use.entry(host).or_default();
+            *in_use = now.max(*in_use) + time;
+            match *in_use {
+                later if later > now => self.schedule(later, Event::AtLink(host, datagram)),
+                _ => self.send_to_client(host, datagram),
+            }
         }
+    }
+
+    fn send_to_client(&mut self, host: u64, datagram: Vec<u8>) {
+        if self.loses() || self.nodes[&host].state != State::Runs {
+            return;
+        }
+        self.carried += datagram.len();
+        let sent = self.sent_by.entry(host).or_default();
+        *sent += datagram.len();
+        if let Some((_, state)) = self.failure.take_if(|(after, _)| after <= sent) {
+            self.fail(host, state);
+        }
+        let arrival = self.cross_link(1, datagram.len());
+        self.schedule(arrival, Event::FromNode(host, datagram));
+    }
+
+    fn fail(&mut self, host: u64, state: State) {
+        let successor = self.nodes.keys().copied().find(|other| *other != host);
+        for node in self.nodes.values_mut() {
+            node.leader = successor.map(|id| (id, id));
+        }
+        self.nodes.get_mut(&host).unwrap().state = state;
+    }
+
+    fn loses(&mut self) -> bool {
+        self.random.u8(..100) < self.loss_percent
     }
 }
 
@@ -143,6 +188,12 @@ impl Network {
             nodes,
             byte_time: Duration::ZERO,
             link_in_use: [Time::ZERO; 2],
+            uplink_in_use: BTreeMap::new(),
+            loss_percent: 0,
+            random: Rng::with_seed(1),
+            carried: 0,
+            sent_by: BTreeMap::new(),
+            failure: None,
             events: VecDeque::new(),
             closed_ports: VecDeque::new(),
             lookup: None,
@@ -173,7 +224,7 @@ impl Datagrams for Network {
         site.sent += 1;
         assert_ne!(site.sent, MAX_DATAGRAMS, "the client sends without end");
         // The client tries longer ones on loopback. This link does not carry them.
-        if bytes.len() > SAFE_DATAGRAM {
+        if bytes.len() > SAFE_DATAGRAM || site.loses() {
             return Ok(());
         }
         let host = (1..100).find(|host| address(*host) == to).unwrap();

@@ -11,6 +11,7 @@ use biglock_udp::codec::{
 use bytes::Bytes;
 
 use super::network::{Nodes, address};
+use super::sender::Sender;
 use crate::cluster::CLUSTER;
 use crate::fake_node::request;
 
@@ -52,6 +53,14 @@ pub struct Node {
     pub listing: Duration,
     /// The length of each answer, and of a backup after its first chunk.
     pub answer_length: usize,
+    /// It answers no call before this time, and no query.
+    pub stalls_until: Time,
+    /// The time that a byte takes on its own link.
+    pub byte_time: Duration,
+    /// Without it, all fragments of a reply leave at once.
+    pub sender: Option<Sender>,
+    /// The client and the number of the latest call.
+    pub latest_call: (u64, u64),
     /// When it has first admitted the request of a call.
     pub first_admitted: Option<Time>,
     /// The session of each command that it has accepted.
@@ -80,6 +89,10 @@ impl Node {
             work: Duration::ZERO,
             listing: Duration::ZERO,
             answer_length: 1,
+            stalls_until: Time::ZERO,
+            byte_time: Duration::ZERO,
+            sender: None,
+            latest_call: (0, 0),
             first_admitted: None,
             sessions: Vec::new(),
             opened: 0,
@@ -120,23 +133,32 @@ impl Node {
     pub fn due(&self) -> Time {
         let ready = self.ready.first().map(|_| Time::ZERO);
         let times = self.pending.values().map(|(time, _)| *time);
-        times.chain(ready).min().unwrap_or(Time::NEVER)
+        let fragments = self.sender.as_ref().and_then(Sender::due);
+        times
+            .chain(ready)
+            .chain(fragments)
+            .min()
+            .unwrap_or(Time::NEVER)
     }
 
     pub fn take_replies(&mut self, now: Time) -> Vec<Vec<u8>> {
         for (xid, (time, reply)) in std::mem::take(&mut self.pending) {
             if time <= now {
-                self.send(&reply);
+                self.send(now, &reply);
             } else {
                 self.pending.insert(xid, (time, reply));
             }
+        }
+        let packets = self.sender.as_mut().map(|sender| sender.take_packets(now));
+        for mut packet in packets.unwrap_or_default() {
+            self.send_part(&packet.part());
         }
         std::mem::take(&mut self.ready)
     }
 
     pub fn receive(&mut self, now: Time, datagram: &[u8], has_leader: bool) {
         let request = match codec::decode_part(datagram, CLUSTER).unwrap() {
-            Some((_, _, part)) => self.receive_part(part),
+            Some((_, _, part)) => self.receive_part(now, part),
             None => request(datagram),
         };
         let Some(ClientRequest { client, xid, ask }) = request else {
@@ -144,6 +166,10 @@ impl Node {
         };
         let is_admitted = [self.tag, NO_IDENTITY].contains(&((xid & TAG) >> 32));
         let xid = (xid & !TAG) | (self.tag << 32);
+        match &mut self.sender {
+            Some(sender) if xid & QUERY != 0 => sender.permit_handshake(),
+            _ => self.latest_call = self.latest_call.max((client, xid)),
+        }
         if self.pending.contains_key(&xid) {
             return;
         }
@@ -161,7 +187,7 @@ impl Node {
         self.pending.insert(
             xid,
             (
-                time,
+                time.max(self.stalls_until),
                 ClientReply {
                     client,
                     xid,
@@ -229,7 +255,7 @@ impl Node {
     }
 
     /// Returns the request that this part completes.
-    fn receive_part(&mut self, part: Part<'_>) -> Option<ClientRequest<AnyAsk>> {
+    fn receive_part(&mut self, now: Time, part: Part<'_>) -> Option<ClientRequest<AnyAsk>> {
         let piece = match part {
             Part::Piece(piece) => piece,
             Part::Greeting { number, length } => {
@@ -241,7 +267,10 @@ impl Node {
                 });
                 return None;
             }
-            _ => return None,
+            reply => {
+                self.sender.as_mut()?.on_reply(now, &reply);
+                return None;
+            }
         };
         if self.upload.0 != piece.transfer {
             self.upload = (piece.transfer, Vec::new());
@@ -266,10 +295,13 @@ impl Node {
         }
     }
 
-    fn send(&mut self, reply: &ClientReply) {
+    fn send(&mut self, now: Time, reply: &ClientReply) {
         let buffer = &mut [0; SAFE_DATAGRAM];
         if let Ok(datagram) = codec::encode_client_reply(buffer, CLUSTER, self.id, reply) {
             return self.ready.push(datagram.into());
+        }
+        if let Some(sender) = &mut self.sender {
+            return sender.begin(now, reply);
         }
         if self.long_reply.replace(reply.xid) == Some(reply.xid) {
             return;

@@ -146,7 +146,7 @@ impl Node {
         if !is_up {
             self.sender.abandon();
         }
-        while let Some(packet) = self.sender.poll(now) {
+        while let Some(mut packet) = self.sender.poll(now) {
             self.to_client.send_part(now, &packet.part());
         }
     }

@@ -270,16 +270,16 @@ fn limits(world: &World) {
             assert!(client.call(read(LONG)) == value(LONG), "the memory is free");
         }
         "clients" => {
-            // A client that the node has forgotten gets a handshake again. The first is used twice.
-            let ports = (1..=255).chain([1, 256, 257]).map(|port| (port, None));
-            for (port, has_handshake) in ports.chain([(1, Some(false)), (2, Some(true))]) {
+            // A unit test of the transport reaches the limit of these clients.
+            let new = (1..=40).map(|port| (port, true));
+            for (port, has_handshake) in new.chain([(1, false), (2, false)]) {
                 client.address.set_port(port);
                 client.net.pass(Duration::from_millis(1));
                 let handshakes = client.handshakes;
                 assert!(client.call(read(LONG)) == value(LONG), "client {port}");
                 assert!(
-                    has_handshake.is_none_or(|is| is == (client.handshakes > handshakes)),
-                    "the node forgets the client that was idle the longest, not {port}"
+                    has_handshake == (client.handshakes > handshakes),
+                    "only a new client gets a handshake: {port}"
                 );
             }
         }

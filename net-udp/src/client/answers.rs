@@ -1,0 +1,191 @@
+//! Chooses among the long answers that arrive during a call. A plain value.
+//!
+//! A request may have reached several nodes, and each sends its answer. The client *declines* a
+//! transfer by acknowledging all of it, so a node of any release stops sending.
+//!
+//! 1. A transfer is declined as soon as its first fragment names another call.
+//! 2. The answer with the fewest missing bytes is never declined.
+//! 3. The others share a small *trial*. After it, one continues only while it would end much
+//!    sooner than those ahead of it, whose senders may be slow or dead, or in time while they
+//!    may not.
+//! 4. If fragments arrive far too slowly for the timeout, the client may ask another node.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use biglock::Time;
+
+use crate::codec;
+use crate::fragment::{Incomplete, Source};
+
+/// The trial is one of this many parts of the answer.
+const TRIAL: usize = 64;
+
+/// "Much sooner" is this many times as soon. Senders that share a link differ by less.
+const SOONER: f64 = 2.0;
+
+/// Rule 4 measures the pace over this time, or over a quarter of a short timeout, and over at least
+/// so many fragments.
+const PERIOD: Duration = Duration::from_millis(500);
+const PERIOD_FRAGMENTS: u32 = 12;
+
+/// A measured pace may be wrong by this factor. Within it, rule 3 does not rely on the answer that
+/// is ahead, and rule 4 begins no trial: on a slow link of the client, that could make it late.
+const MARGIN: f64 = 1.5;
+
+/// The transfers that may answer one call.
+#[derive(Default)]
+pub(super) struct Answers {
+    /// The client, and the number of the call without the tag of the cluster.
+    call: (u64, u32),
+    until: Time,
+    from: BTreeMap<Source, Answer>,
+    /// When the latest of all transfers began.
+    trial_begun: Time,
+    period: Period,
+    shortest_period: Duration,
+}
+
+struct Answer {
+    transfer: u64,
+    /// Whether its first fragment has arrived. Otherwise it may belong to another call.
+    is_confirmed: bool,
+    /// The bytes that are missing now, and those when the trial began.
+    missing: usize,
+    missing_at_trial: usize,
+}
+
+/// The recent fragments of all senders. Repeated and declined ones count: they use the link, too.
+#[derive(Default)]
+struct Period {
+    begun: Time,
+    latest: Time,
+    /// It does not count, because one stall says nothing about the pace.
+    longest_pause: Duration,
+    fragments: u32,
+    bytes: usize,
+}
+
+/// What to do about a transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Choice {
+    Continue,
+    /// Continue, and ask another node.
+    TooSlow,
+    /// Decline it: it belongs to another call.
+    Leftover,
+    /// Decline it: this sender is ahead.
+    Prefer(Source),
+}
+
+impl Answers {
+    pub(super) fn new(call: (u64, u32), now: Time, until: Time) -> Answers {
+        Answers {
+            call,
+            until,
+            shortest_period: PERIOD.min(until.since(now) / 4),
+            ..Answers::default()
+        }
+    }
+
+    /// The transfer of this sender has ended, or is declined.
+    pub(super) fn remove(&mut self, from: Source) {
+        self.from.remove(&from);
+    }
+
+    /// Removes any transfer, and returns its sender.
+    pub(super) fn pop(&mut self) -> Option<Source> {
+        Some(self.from.pop_first()?.0)
+    }
+
+    /// Any fragment has arrived.
+    pub(super) fn count(&mut self, now: Time, bytes: usize) {
+        let period = &mut self.period;
+        period.longest_pause = period.longest_pause.max(now.since(period.latest));
+        period.latest = now;
+        period.fragments = period.fragments.saturating_add(1);
+        period.bytes = period.bytes.saturating_add(bytes);
+    }
+
+    /// A fragment of this transfer has arrived, and others are missing.
+    pub(super) fn choose(&mut self, now: Time, from: Source, state: &Incomplete<'_>) -> Choice {
+        let call = codec::request_of_reply(state.beginning);
+        if call.is_some_and(|(client, xid)| (client, xid as u32) != self.call) {
+            return Choice::Leftover;
+        }
+        let missing = state.total - state.arrived;
+        // The reassembler forgets an idle transfer, which then begins again.
+        let continues =
+            |known: &Answer| known.transfer == state.transfer && known.missing >= missing;
+        let known = self.from.remove(&from).filter(continues);
+        if known.is_none() {
+            self.begin_trial(now);
+        }
+        let answer = Answer {
+            transfer: state.transfer,
+            is_confirmed: call.is_some(),
+            missing,
+            missing_at_trial: known.map_or(missing, |known| known.missing_at_trial),
+        };
+        let had_trial = state.arrived * self.from.len() >= state.total / TRIAL;
+        let better = self
+            .from
+            .iter()
+            .find(|(_, other)| self.beats(now, other, &answer));
+        let choice = match better.map(|(source, _)| *source) {
+            Some(ahead) if had_trial => Choice::Prefer(ahead),
+            None if self.is_too_slow(now, missing) => Choice::TooSlow,
+            _ => Choice::Continue,
+        };
+        self.from.insert(from, answer);
+        choice
+    }
+
+    fn begin_trial(&mut self, now: Time) {
+        (self.trial_begun, self.period) = (now, Period::new(now));
+        for answer in self.from.values_mut() {
+            answer.missing_at_trial = answer.missing;
+        }
+    }
+
+    /// Whether one answer is ahead and still arrives, and rule 3 does not keep the other.
+    fn beats(&self, now: Time, one: &Answer, other: &Answer) -> bool {
+        let time = now.since(self.trial_begun);
+        let trials_left = self.until.since(now).div_duration_f64(time);
+        let (needs, other_needs) = (one.trials_needed(), other.trials_needed());
+        let is_rescue = needs * MARGIN > trials_left && other_needs < needs.min(trials_left);
+        one.is_confirmed
+            && one.missing <= other.missing
+            && needs < SOONER * other_needs
+            && !is_rescue
+    }
+
+    /// Rule 4, once in each period.
+    fn is_too_slow(&mut self, now: Time, missing: usize) -> bool {
+        let time = now.since(self.period.begun);
+        if time < self.shortest_period || self.period.fragments < PERIOD_FRAGMENTS {
+            return false;
+        }
+        let period = std::mem::replace(&mut self.period, Period::new(now));
+        let time = time.saturating_sub(period.longest_pause);
+        let periods_left = self.until.since(now).div_duration_f64(time);
+        missing as f64 > MARGIN * period.bytes as f64 * periods_left
+    }
+}
+
+impl Answer {
+    /// The time of its rest, as a multiple of the trial so far. Infinite if nothing has arrived.
+    fn trials_needed(&self) -> f64 {
+        self.missing as f64 / (self.missing_at_trial - self.missing) as f64
+    }
+}
+
+impl Period {
+    fn new(now: Time) -> Period {
+        Period {
+            begun: now,
+            latest: now,
+            ..Period::default()
+        }
+    }
+}
