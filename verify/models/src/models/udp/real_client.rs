@@ -15,7 +15,7 @@ use std::time::Duration;
 use biglock::NodeId;
 use biglock_udp::ClientConfig;
 
-use self::caller::{CALL_TIMEOUT, Caller, EXPIRES, IN_DOUBT, PATIENCE, SUCCEEDS};
+use self::caller::{CALL_TIMEOUT, Caller, EXPIRES, IN_DOUBT, PATIENCE, SUCCEEDS, TWO_SENDERS};
 use self::faults::Fault::{self, *};
 use self::faults::SERVICES;
 use self::machine::Owner::{Anonymous, Other};
@@ -58,6 +58,13 @@ pub(crate) const MODELS: &[Model] = &[
         name: "real-client-fragments",
         property: "a long command runs at most once, even if the next leader has a lower limit",
         body: fragments,
+        ..REAL_CLIENT
+    },
+    Model {
+        name: "real-client-long-answers",
+        property: "a long answer is right and is sent about once, even if two nodes begin it",
+        goals: &[CHECKED, SUCCEEDS, TWO_SENDERS],
+        body: long_answers,
         ..REAL_CLIENT
     },
     Model {
@@ -159,6 +166,23 @@ fn fragments(world: &World) {
     caller.write(1);
     caller.allow(&[world.choose([STOPS, OF_A_DATAGRAM])]);
     caller.write(LONG);
+    caller.finish();
+}
+
+fn long_answers(world: &World) {
+    let mut caller = Caller::new(three_nodes(world), listing(&[1, 2, 3]));
+    caller.write(1);
+    // A client that has measured its reads soon leaves a late node.
+    (0..12).for_each(|_| caller.read());
+    let (delay, faults) = world.choose([
+        (Duration::ZERO, &[LeaderStops(Silent), Held][..]),
+        (40 * LATENCY, &[LeaderStops(Killed), Lost]),
+    ]);
+    caller.delay_requests(delay);
+    caller.allow(&[faults]);
+    caller.read_long();
+    caller.allow(&[]);
+    caller.read_long();
     caller.finish();
 }
 

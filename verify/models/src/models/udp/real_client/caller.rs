@@ -9,7 +9,7 @@ use biglock_udp::{Client, ClientConfig, ClientError};
 use bytes::Bytes;
 
 use super::faults::Fault;
-use super::machine::Owner;
+use super::machine::{ASKS_FOR_LONG, Owner, PADDING, State};
 use super::site::{LATENCY, Site};
 use super::system::{FakeSystem, Usage};
 use crate::models::udp::CHECKED;
@@ -30,6 +30,7 @@ const LOOKUPS: (u32, Duration) = (1, Duration::from_millis(50));
 pub(super) const SUCCEEDS: &str = "a call succeeds after a fault";
 pub(super) const IN_DOUBT: &str = "a command runs although its call fails";
 pub(super) const EXPIRES: &str = "a session expires";
+pub(super) const TWO_SENDERS: &str = "two running nodes begin a long answer";
 
 /// The first byte of each command and question is the number of its call.
 pub(super) struct Caller {
@@ -90,12 +91,49 @@ impl Caller {
         self.check_logs();
     }
 
+    /// The nodes receive the requests of this time at its end, as in an overload.
+    pub(super) fn delay_requests(&mut self, time: Duration) {
+        let site = &mut self.system.state().site;
+        site.requests_wait_until = site.now() + time;
+        site.calm_from = site.calm_from.max(site.requests_wait_until);
+    }
+
     pub(super) fn read(&mut self) {
-        let reply = match self.call(1, Client::read).1 {
+        self.ask(1);
+    }
+
+    /// Reads a long answer. Each further sender may add a few windows: here, half of the answer.
+    pub(super) fn read_long(&mut self) {
+        self.system.state().site.fragment_bytes.clear();
+        self.settled = None;
+        self.ask(ASKS_FOR_LONG);
+        let state = self.system.state();
+        let running = state
+            .site
+            .machines
+            .iter()
+            .filter(|it| it.state == State::Runs);
+        let sent = running.filter_map(|it| state.site.fragment_bytes.get(&it.address()));
+        let sent = Vec::from_iter(sent.copied());
+        if sent.len() > 1 {
+            state.site.world.reached(TWO_SENDERS);
+        }
+        drop(state);
+        self.check(
+            sent.iter().filter(|bytes| **bytes > PADDING / 2).count() <= 1,
+            &format!("a long answer is sent twice: {sent:?} bytes"),
+        );
+    }
+
+    /// Reads with a question of this length.
+    fn ask(&mut self, length: usize) {
+        let reply = match self.call(length, Client::read).1 {
             Ok(reply) => reply,
             Err(error) => return self.check(!error.may_have_run(), "a read is in doubt"),
         };
         self.check(reply[0] == self.number, "a call gets another's reply");
+        let is_whole = length != ASKS_FOR_LONG || reply.ends_with(&[0; PADDING]);
+        self.check(is_whole, "a long answer is damaged");
         let owner = [Owner::Own, Owner::Restored]
             .into_iter()
             .find(|it| *it as u8 == reply[1]);
@@ -190,7 +228,10 @@ impl Caller {
         let datagrams = if is_settled && length < LONG {
             2
         } else {
-            limit(DATAGRAMS) * length.div_ceil(SAFE_DATAGRAM) as u32
+            // The answer begins anew if its sender stops.
+            let transfers = if length == ASKS_FOR_LONG { 2 } else { 0 };
+            let acks = transfers * PADDING.div_ceil(SAFE_DATAGRAM);
+            limit(DATAGRAMS) * length.div_ceil(SAFE_DATAGRAM) as u32 + acks as u32
         };
         let recovery = RECOVERY + 2 * calm_from.since(begun);
         for (holds, what) in [

@@ -18,6 +18,10 @@ use crate::world::{HEARTBEAT, Loops, TIMEOUT, World};
 /// More turns than any event causes.
 const MAX_TURNS: usize = 200;
 
+/// A question of this length gets an answer with so many zeros at its end.
+pub(super) const ASKS_FOR_LONG: usize = 2;
+pub(super) const PADDING: usize = 24_000;
+
 /// The cluster of a node. All have the same cluster number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
@@ -60,8 +64,12 @@ impl Machine {
         let mut process = Process::assemble(world, (udp, clock.clone()), config, storage, seed);
         process.record().replies = true;
         let state = process.clone();
-        let reader =
-            move |question: &[u8]| [question, &[owner as u8], &log(&state)].concat().into();
+        let reader = move |question: &[u8]| {
+            let padding = vec![0; PADDING * usize::from(question.len() == ASKS_FOR_LONG)];
+            [&question[..1], &[owner as u8], &log(&state), &padding]
+                .concat()
+                .into()
+        };
         process.udp = Arc::new((*process.udp).clone().with_reader(reader));
         let members = Members::voting(ids.map(NodeId));
         process.udp.members_changed(&Outside::caller(), &members);

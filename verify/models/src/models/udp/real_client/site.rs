@@ -1,12 +1,12 @@
 //! The machines and the network around a client, in virtual time.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::{Clock, SessionReply, Time};
 use biglock_udp::UdpConfig;
-use biglock_udp::codec::{self, Outcome};
+use biglock_udp::codec::{self, Outcome, Part};
 
 use super::faults::Fault;
 use super::machine::{Machine, Owner, State};
@@ -51,6 +51,10 @@ pub(super) struct Site {
     pub(super) outages: Outages,
     /// Until then, the datagrams between the nodes are lost.
     pub(super) isolated_until: Time,
+    /// No node receives a datagram of the client before this time.
+    pub(super) requests_wait_until: Time,
+    /// The bytes of long answers that each node has sent to the client.
+    pub(super) fragment_bytes: BTreeMap<SocketAddr, usize>,
     /// One fault of each of these lists may still happen, at any datagram of or for the client.
     pub(super) budget: Vec<&'static [Fault]>,
     pub(super) faults: Vec<(Time, Fault)>,
@@ -78,6 +82,8 @@ impl Site {
             lookup_time: LATENCY,
             outages: Outages::default(),
             isolated_until: Time::ZERO,
+            requests_wait_until: Time::ZERO,
+            fragment_bytes: BTreeMap::new(),
             budget: Vec::new(),
             faults: Vec::new(),
             calm_from: Time::ZERO,
@@ -189,6 +195,10 @@ impl Site {
         }
         if datagram.to == address(CLIENT) {
             self.check_reply(owner, &datagram);
+            if let Ok(Some((_, _, Part::Piece(it)))) = codec::decode_part(&datagram.bytes, CLUSTER)
+            {
+                *self.fragment_bytes.entry(datagram.from).or_default() += it.bytes.len();
+            }
             self.transmit(datagram);
         } else if self.isolated_until <= self.now()
             && self
@@ -252,6 +262,10 @@ impl Site {
         }
         let mut receiver = self.machine_at(to);
         if datagram.from == address(CLIENT) {
+            if now < self.requests_wait_until {
+                let wait = self.requests_wait_until.since(now);
+                return self.schedule(wait, Event::Arrival(datagram));
+            }
             let machine = receiver.map(|at| &self.machines[at]);
             let is_member = machine.is_some_and(|it| it.owner == Owner::Own);
             let is_killed = machine.is_some_and(|it| it.state == State::Killed);
