@@ -12,7 +12,7 @@ pub struct Lines(Receiver<String>);
 impl Lines {
     pub(crate) fn of(pipe: impl Read + Send + 'static) -> io::Result<Lines> {
         let (sender, lines) = unbounded();
-        // Nobody joins the thread, because a grandchild may keep the pipe open.
+        // The thread is detached, because a grandchild may keep the pipe open.
         read_lines(pipe, move |line| drop(sender.send(line)))?;
         Ok(Lines(lines))
     }
