@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
 
-use biglock::lock::{OneshotReceiver, opaque_debug, promise};
+use biglock::lock::{OneshotReceiver, catch_panic, opaque_debug, promise};
 use biglock::{Clock, Outside, Time};
 use crossbeam_channel::{Receiver, Sender};
 
@@ -83,7 +83,7 @@ pub struct ClientPool<C> {
 /// What the callers and the threads of a pool know about its queue.
 struct QueueState {
     clock: Clock,
-    /// The number of calls that have not returned. One that has panicked keeps its client for good.
+    /// The number of calls that wait for a client or run.
     open: AtomicUsize,
     /// When the newest call was queued, in nanoseconds.
     newest: AtomicU64,
@@ -152,6 +152,9 @@ impl<C: Send + 'static> ClientPool<C> {
     ///
     /// A call fails only when it has a client. So it can outlast its timeout behind calls that were
     /// dropped without a poll, and behind closures with further requests or work of their own.
+    ///
+    /// If the closure panics, only this call fails, and the pool keeps the client. A client numbers
+    /// each command before it sends it, so no later command runs twice or gets another's reply.
     pub fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce(&mut C) -> T + Send + 'static,
@@ -171,9 +174,9 @@ impl<C: Send + 'static> ClientPool<C> {
             let is_cancelled = has_to_wait && is_dropped && polled.load(Ordering::SeqCst);
             // No caller would learn that the request of a dropped call was not sent.
             WAITED.set((!is_dropped).then(|| queue.waited(queued)));
-            let value = (!is_cancelled).then(|| call(client));
+            let value = (!is_cancelled).then(|| catch_panic(|| call(client)));
             queue.open.fetch_sub(1, Ordering::SeqCst);
-            if let Some(value) = value {
+            if let Some(Ok(value)) = value {
                 result.fulfill(outside, value);
             }
         }));
@@ -216,7 +219,8 @@ impl<C> Worker<C> {
 
     fn run(&mut self, call: Call<C>, outside: &Outside) {
         RESERVE.set(self.reserve);
-        call(&mut self.client, outside);
+        // A call also drops values of the user and wakes a task. Both may panic.
+        let _ = catch_panic(|| call(&mut self.client, outside));
         self.reserve = RESERVE.get();
         // The closure may have made no request, and the client may make one when it is dropped.
         WAITED.take();
@@ -226,8 +230,7 @@ impl<C> Worker<C> {
 /// The result of [`ClientPool::run`], as a future.
 ///
 /// # Panics
-/// Polling it panics if the closure has panicked, which also ends its client, or if the pool has no
-/// client left.
+/// Polling it panics if the closure has panicked, or if the pool was started without a client.
 #[must_use = "whether the call succeeded is known only by awaiting it"]
 pub struct PoolCall<T> {
     result: OneshotReceiver<T>,
@@ -240,7 +243,7 @@ impl<T> Future for PoolCall<T> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
         self.polled.store(true, Ordering::SeqCst);
         let result = Pin::new(&mut self.result).poll(context);
-        result.map(|result| result.expect("the call panicked, or the pool has no client left"))
+        result.map(|result| result.expect("the call panicked, or the pool has no client"))
     }
 }
 

@@ -59,6 +59,37 @@ fn four_clients_serve_two_hundred_calls_at_once() {
     );
 }
 
+#[test]
+fn a_panic_fails_only_its_own_call() {
+    let cluster = Cluster::start(1);
+    let pool = ClientPool::start([KvClient::connect(cluster.config())]).unwrap();
+    for round in 1..=3 {
+        let failing = pool.run(|client| {
+            client.append("word", "a").unwrap();
+            panic!("a fault of the user");
+        });
+        let next = pool.run(|client| client.append("word", "b").and_then(|_| client.get("word")));
+        assert!(catch_unwind(AssertUnwindSafe(|| block_on(failing))).is_err());
+        assert_eq!(block_on(next).unwrap().unwrap(), "ab".repeat(round));
+    }
+}
+
+#[test]
+fn a_result_that_panics_when_it_is_dropped_costs_no_client() {
+    struct Fragile;
+
+    impl Drop for Fragile {
+        fn drop(&mut self) {
+            panic!("a fault of the user");
+        }
+    }
+
+    let (pool, (release, released)) = (ClientPool::start([Ok(7)]).unwrap(), sync_channel(1));
+    drop(pool.run(move |_| released.recv_timeout(TIMEOUT).map(|()| Fragile)));
+    release.send(()).unwrap();
+    assert_eq!(block_on(pool.run(|client| *client)), 7);
+}
+
 /// Drops a call as a timeout does.
 fn give_up(call: PoolCall<()>) {
     let _ = pin!(call).poll(&mut Context::from_waker(Waker::noop()));
@@ -66,10 +97,9 @@ fn give_up(call: PoolCall<()>) {
 
 #[test]
 fn a_dropped_call_is_cancelled_only_if_it_was_polled_and_has_not_begun() {
-    for has_lost_a_client in [false, true] {
-        let clients = (0..=u8::from(has_lost_a_client)).map(|_| Ok(Vec::new()));
-        let pool = ClientPool::start(clients).unwrap();
-        if has_lost_a_client {
+    for follows_a_panic in [false, true] {
+        let pool = ClientPool::start([Ok(Vec::new())]).unwrap();
+        if follows_a_panic {
             let call = pool.run(|_| panic!("a fault of the user"));
             assert!(catch_unwind(AssertUnwindSafe(|| block_on(call))).is_err());
         }
