@@ -136,7 +136,7 @@ impl<S: Guarded> Monitor<S> {
         self.board.wants(thread, name, &self.guarded);
         self.observe(thread.name, name, place, Step::Wants, None);
         let mut guard = self.guarded.lock();
-        self.board.enters(thread, name);
+        self.board.enters(thread, outside.claim.as_ref(), name);
         let mut section = Section {
             now: self.clock.now(),
             before: guard.first_digest(),
@@ -348,7 +348,7 @@ impl<S: Guarded> Section<'_, S> {
             self.guard
                 .asleep
                 .retain(|sleeper| sleeper.thread.token != thread.token);
-            monitor.board.enters(thread, self.name);
+            monitor.board.enters(thread, None, self.name);
             self.now = monitor.clock.now();
             self.before = self.guard.first_digest();
             self.observe(Step::Woke);

@@ -1,6 +1,7 @@
 //! A thread's permission to block.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A thread's permission for operations that may block: sending, syncing a disk, sleeping, logging,
@@ -126,6 +127,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug)]
 pub struct Outside {
     pub(super) thread: Thread,
+    /// While this exists, the activity board also shows the thread between its sections. The
+    /// permission for a single call has none.
+    pub(super) claim: Option<Arc<()>>,
     /// A permission belongs to one thread.
     not_send: PhantomData<*const ()>,
 }
@@ -136,24 +140,22 @@ pub(crate) struct Thread {
     pub(crate) name: &'static str,
     /// Distinguishes threads of the same name.
     pub(crate) token: u64,
-    /// Whether the activity board shows the thread between its sections, too.
-    #[allow(dead_code, reason = "the checked build has no board")]
-    pub(crate) is_lasting: bool,
 }
 
 impl Outside {
-    /// The permission of the current thread, which gets this name. Call it once per thread, at its
-    /// start.
+    /// The permission of the current thread, which gets this name. A thread claims it at its start.
+    /// An async task cannot keep it across an `await`, so it claims one for each call. A monitor
+    /// lists the name among its [threads](super::Monitor::threads) until the permission is dropped.
     #[inline]
     pub fn claim(thread: &'static str) -> Outside {
-        Outside::new(thread, true)
+        Outside::new(thread, Some(Arc::new(())))
     }
 
     /// The permission of a user's thread during one call.
     #[doc(hidden)]
     #[inline]
     pub fn caller() -> Outside {
-        Outside::new("caller", false)
+        Outside::new("caller", None)
     }
 
     /// Another permission of the same thread. The thread holds no lock, because it could not have
@@ -163,24 +165,19 @@ impl Outside {
     #[inline]
     pub fn again(&self) -> Outside {
         Outside {
-            thread: Thread {
-                is_lasting: false,
-                ..self.thread
-            },
+            thread: self.thread,
+            claim: None,
             not_send: PhantomData,
         }
     }
 
     #[inline]
-    fn new(name: &'static str, is_lasting: bool) -> Outside {
+    fn new(name: &'static str, claim: Option<Arc<()>>) -> Outside {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let token = NEXT.fetch_add(1, Ordering::Relaxed);
         Outside {
-            thread: Thread {
-                name,
-                token,
-                is_lasting,
-            },
+            thread: Thread { name, token },
+            claim,
             not_send: PhantomData,
         }
     }

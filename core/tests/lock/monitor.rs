@@ -443,7 +443,7 @@ fn the_board_shows_what_each_thread_waits_for() {
     assert_eq!(shown(&monitor, "test"), [Activity::OutsideAfter("inspect")]);
     monitor.enter(&mut outside, "act", |numbers| numbers.seen = 1);
     waiting.recv_timeout(TIMEOUT).unwrap();
-    assert_eq!(shown(&monitor, "waiter"), [Activity::OutsideAfter("wait")]);
+    assert_eq!(shown(&monitor, "waiter"), [], "its permission was dropped");
 }
 
 #[test]

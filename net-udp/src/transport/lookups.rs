@@ -41,8 +41,7 @@ impl Lookup {
     /// Runs it in a new thread.
     pub(super) fn spawn(self, outside: &mut Outside) {
         let lookup = self.clone();
-        // With a lasting permission, the monitor would list the thread after its end.
-        let run = move || lookup.run(&mut Outside::claim("lookup").again());
+        let run = move || lookup.run(&mut Outside::claim("lookup"));
         if let Err(error) = sync::spawn("lookup", run) {
             self.finish(outside, Err(format!("cannot start a thread: {error}")));
         }

@@ -1,6 +1,7 @@
 //! The activity of each thread, for `biglock::Node::threads`. No logic reads it.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 
 use super::Mutex;
 use crate::outside::Thread;
@@ -34,11 +35,17 @@ impl Board {
         }
     }
 
-    /// Shows that a thread has taken the big lock, so all others have left.
-    pub(crate) fn enters(&self, thread: Thread, section: &'static str) {
+    /// Shows that a thread has taken the big lock, so all others have left. Its row stays at least
+    /// as long as `claim` exists.
+    pub(crate) fn enters(&self, thread: Thread, claim: Option<&Arc<()>>, section: &'static str) {
         let mut rows = self.rows.lock();
         rows.leave();
         let at = rows.set(thread, Activity::Inside(section));
+        if let Some(claim) = claim {
+            rows.0[at]
+                .claim
+                .get_or_insert_with(|| Arc::downgrade(claim));
+        }
         rows.0.swap(0, at);
         self.is_held.store(true, Relaxed);
     }
@@ -57,7 +64,7 @@ impl Board {
         self.rows
             .lock()
             .0
-            .retain(|(of, _)| of.token != thread.token);
+            .retain(|row| row.thread.token != thread.token);
     }
 
     pub(crate) fn read(&self) -> Vec<ThreadActivity> {
@@ -68,11 +75,11 @@ impl Board {
             rows.leave();
         }
         let Rows(mut rows) = rows;
-        rows.retain(|row| !is_over(row));
-        rows.sort_by_key(|(thread, _)| (thread.name, thread.token));
-        let show = |(of, activity): (Thread, _)| ThreadActivity {
-            thread: of.name,
-            activity,
+        rows.retain(|row| !row.is_over());
+        rows.sort_by_key(|row| (row.thread.name, row.thread.token));
+        let show = |row: Row| ThreadActivity {
+            thread: row.thread.name,
+            activity: row.activity,
         };
         rows.into_iter().map(show).collect()
     }
@@ -80,13 +87,13 @@ impl Board {
 
 /// The row of the thread that has entered last comes first, so most searches end there.
 #[derive(Clone, Default)]
-struct Rows(Vec<(Thread, Activity)>);
+struct Rows(Vec<Row>);
 
 impl Rows {
     /// Shows that the thread which has entered last has left, unless it waits.
     #[inline]
     fn leave(&mut self) {
-        if let Some((_, activity)) = self.0.first_mut()
+        if let Some(Row { activity, .. }) = self.0.first_mut()
             && let Activity::Inside(section) = *activity
         {
             *activity = Activity::OutsideAfter(section);
@@ -96,20 +103,39 @@ impl Rows {
     /// Returns the position of the thread's row.
     #[inline]
     fn set(&mut self, thread: Thread, activity: Activity) -> usize {
-        let Some(at) = self.0.iter().position(|(of, _)| of.token == thread.token) else {
-            self.0.retain(|row| !is_over(row));
-            self.0.push((thread, activity));
+        let Some(at) = self
+            .0
+            .iter()
+            .position(|row| row.thread.token == thread.token)
+        else {
+            self.0.retain(|row| !row.is_over());
+            self.0.push(Row {
+                thread,
+                activity,
+                claim: None,
+            });
             return self.0.len() - 1;
         };
-        let (of, shown) = &mut self.0[at];
-        (of.is_lasting, *shown) = (of.is_lasting || thread.is_lasting, activity);
+        self.0[at].activity = activity;
         at
     }
 }
 
-/// Whether this is the row of a call that has returned. The next new row replaces it.
-fn is_over((thread, activity): &(Thread, Activity)) -> bool {
-    !thread.is_lasting && matches!(activity, Activity::OutsideAfter(_))
+#[derive(Clone)]
+struct Row {
+    thread: Thread,
+    activity: Activity,
+    /// Shows whether the thread still has the permission that it claimed.
+    claim: Option<Weak<()>>,
+}
+
+impl Row {
+    /// Whether its call has returned, or its permission was dropped. The next new row replaces it.
+    fn is_over(&self) -> bool {
+        let is_dropped = |claim: &Weak<()>| claim.strong_count() == 0;
+        matches!(self.activity, Activity::OutsideAfter(_))
+            && self.claim.as_ref().is_none_or(is_dropped)
+    }
 }
 
 #[cfg(test)]
@@ -122,21 +148,25 @@ mod tests {
         rows.map(|row| (row.thread, row.activity)).collect()
     }
 
+    fn enter(board: &Board, outside: &Outside, section: &'static str) {
+        board.enters(outside.thread, outside.claim.as_ref(), section);
+    }
+
     #[test]
     fn only_the_holder_is_inside() {
         let (board, lock) = (Board::new(), Mutex::new(()));
-        let [a, b] = ["a", "b"].map(|name| Outside::claim(name).thread);
-        board.wants(a, "first", &lock);
+        let [a, b] = ["a", "b"].map(Outside::claim);
+        board.wants(a.thread, "first", &lock);
         let guard = lock.lock();
-        board.enters(a, "first");
-        board.wants(b, "second", &lock);
+        enter(&board, &a, "first");
+        board.wants(b.thread, "second", &lock);
         let wants = ("b", Activity::WantsLock("second"));
         assert_eq!(shown(&board), [("a", Activity::Inside("first")), wants]);
         board.leaves();
         drop(guard);
         let has_left = ("a", Activity::OutsideAfter("first"));
         assert_eq!(shown(&board), [has_left, wants]);
-        board.enters(b, "second");
+        enter(&board, &b, "second");
         assert_eq!(shown(&board), [has_left, ("b", Activity::Inside("second"))]);
     }
 
@@ -144,7 +174,7 @@ mod tests {
     fn calls_that_have_returned_leave_no_rows() {
         let board = Board::new();
         for _ in 0..100 {
-            board.enters(Outside::caller().thread, "call");
+            enter(&board, &Outside::caller(), "call");
             assert_eq!(shown(&board), [("caller", Activity::Inside("call"))]);
             board.leaves();
             assert_eq!(shown(&board), []);
@@ -153,10 +183,24 @@ mod tests {
     }
 
     #[test]
+    fn dropped_permissions_leave_no_rows() {
+        let board = Board::new();
+        for _ in 0..100 {
+            let outside = Outside::claim("task");
+            enter(&board, &outside, "deliver");
+            board.leaves();
+            assert_eq!(shown(&board), [("task", Activity::OutsideAfter("deliver"))]);
+            drop(outside);
+            assert_eq!(shown(&board), []);
+        }
+        assert_eq!(board.rows.lock().0.len(), 1);
+    }
+
+    #[test]
     fn a_thread_keeps_its_row_with_a_second_permission() {
         let (board, outside) = (Board::new(), Outside::claim("a"));
-        board.enters(outside.thread, "first");
-        board.enters(outside.again().thread, "second");
+        enter(&board, &outside, "first");
+        enter(&board, &outside.again(), "second");
         board.leaves();
         assert_eq!(shown(&board), [("a", Activity::OutsideAfter("second"))]);
     }

@@ -393,7 +393,7 @@ impl Board {
 
     pub(crate) fn wants<T>(&self, _: Thread, _: &'static str, _: &Mutex<T>) {}
 
-    pub(crate) fn enters(&self, _: Thread, _: &'static str) {}
+    pub(crate) fn enters(&self, _: Thread, _: Option<&std::sync::Arc<()>>, _: &'static str) {}
 
     pub(crate) fn leaves(&self) {}
 
