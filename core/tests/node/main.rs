@@ -3,6 +3,7 @@
 //! events, so nothing sleeps, and nothing depends on the speed of the machine.
 
 mod async_calls;
+mod batches;
 mod blocked;
 mod broken;
 mod clusters;

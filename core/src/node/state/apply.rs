@@ -15,6 +15,9 @@ use crate::node::{Applier, ApplyResult, Job, Resumption, StateMachine, Stopped, 
 /// long.
 const MAX_JOB_BYTES: usize = 256 << 10;
 
+/// The most entries that are applied in one go. A shutdown waits for them, and each may be slow.
+const MAX_JOB_ENTRIES: u64 = 512;
+
 /// Entries of this size, in bytes, are worth a wake-up during a pause.
 const WORTH_WAKING: usize = 16 << 10;
 
@@ -222,6 +225,7 @@ impl NodeState {
         let shared = self.raft.log().shared_until(first);
         let shared = shared.filter(|_| !self.apply.state_on_disk);
         let last = shared.map_or(commit, |shared| shared.min(commit));
+        let last = last.min(first.saturating_add(MAX_JOB_ENTRIES - 1));
         // Entries that follow are left for the next job: a follower learns that the last entries
         // are committed when the next ones arrive.
         let entries = self.raft.log().share_until(first, last, MAX_JOB_BYTES);

@@ -6,6 +6,9 @@ use crate::compat::panics::panicked;
 use crate::lock::{Section, WaitState, catch_panic};
 use crate::node::{Applier, ApplyResult, Job, NodeState, Stopped, WaiterKind};
 
+/// A batch keeps all its replies until it ends, also in a replay, where no caller waits for them.
+const MAX_REPLY_BYTES: usize = 4 << 20;
+
 impl NodeThreads {
     /// The **apply thread**: passes committed entries to the state machine, and takes its
     /// snapshots. Returns when the node stops.
@@ -58,7 +61,7 @@ impl NodeThreads {
     ) -> Result<ApplyResult, Stopped> {
         let done = catch_panic(|| match (job, self.snapshot_store()) {
             (Job::RestoreStored(last), Some(store)) => applier.restore_from_store(&*store, last),
-            (job, _) => applier.run_with(job, &mut || on_return(outside)),
+            (job, _) => applier.run_with(job, MAX_REPLY_BYTES, &mut || on_return(outside)),
         });
         done.map_err(|message| {
             let step = applier.applying.map(|index| format!("at entry {index}"));

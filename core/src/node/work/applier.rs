@@ -134,14 +134,22 @@ impl<M: StateMachine> Applier<M> {
 
     /// Runs one job. After a failure the state is incomplete, and must get no further job.
     pub fn run(&mut self, _: &Outside, job: Job) -> ApplyResult {
-        self.run_with(job, &mut || ())
+        self.run_with(job, usize::MAX, &mut || ())
     }
 
-    /// The same, with a call of `on_return` after each entry.
-    pub(crate) fn run_with(&mut self, job: Job, on_return: &mut dyn FnMut()) -> ApplyResult {
+    /// The same, with a call of `on_return` after each entry. A batch ends early when its replies
+    /// have `max_reply_bytes`, and leaves the remaining entries to the next job.
+    pub(crate) fn run_with(
+        &mut self,
+        job: Job,
+        max_reply_bytes: usize,
+        on_return: &mut dyn FnMut(),
+    ) -> ApplyResult {
         let done = match job {
             Job::Restore(snapshot) => self.restore(&snapshot),
-            Job::Apply { first, entries } => self.apply_batch(first, &entries, on_return),
+            Job::Apply { first, entries } => {
+                self.apply_batch(first, &entries, max_reply_bytes, on_return)
+            }
             Job::Snapshot {
                 last,
                 time,
@@ -167,14 +175,24 @@ impl<M: StateMachine> Applier<M> {
         &mut self,
         first: u64,
         entries: &[Entry],
+        max_reply_bytes: usize,
         on_return: &mut dyn FnMut(),
     ) -> Result<ApplyResult, RestoreError> {
         let mut replies = Vec::with_capacity(entries.len());
+        let mut reply_bytes = 0;
         for (index, entry) in (first..).zip(entries) {
             self.applying = Some(index);
-            replies.push((entry.term, self.apply(index, entry)?));
+            let reply = self.apply(index, entry)?;
+            if let Reply::Command(bytes) | Reply::Session(SessionReply::Done(bytes)) = &reply {
+                reply_bytes += bytes.len();
+            }
+            replies.push((entry.term, reply));
             on_return();
+            if reply_bytes >= max_reply_bytes {
+                break;
+            }
         }
+        let entries = &entries[..replies.len()];
         if let Some(&Entry { term, time, .. }) = entries.last() {
             let index = first + entries.len() as u64 - 1;
             self.end_batch(index, |bookmarks, sessions| {
