@@ -1,7 +1,8 @@
 //! A client of a cluster over UDP. It tolerates lost and duplicated datagrams, and changes of the
 //! leader. `calls` has its methods and its session, `retry` sends a request, `search` finds a
 //! node that answers it, `servers` knows where the nodes are, `binding` keeps the client with one
-//! cluster, `answers` chooses among long answers, and `progress` explains a timeout.
+//! cluster, `answers` chooses among long answers, `timers` says when a reply is late, and
+//! `progress` explains a timeout.
 
 mod absence;
 mod answers;
@@ -21,6 +22,7 @@ mod servers;
 pub(crate) mod socket;
 pub(crate) mod status_query;
 pub(crate) mod system;
+mod timers;
 mod typed;
 
 pub use backup::RemoteBackup;

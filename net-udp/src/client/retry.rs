@@ -30,6 +30,7 @@ use super::search::{RequestInfo, Search, Step, is_final};
 use super::servers::Servers;
 use super::socket::AnySocket;
 use super::system::ClientSystem;
+use super::timers::{Answered, Timers};
 use crate::authentication::Keys;
 use crate::codec::cluster_tag::{self, ClusterTag};
 use crate::codec::{
@@ -37,7 +38,7 @@ use crate::codec::{
     SAFE_DATAGRAM, leader_query,
 };
 use crate::compat::old_nodes;
-use crate::round_trip::{ReplyTimer, UNMEASURED};
+use crate::round_trip::UNMEASURED;
 
 /// The shortest timeout of the socket.
 const SHORTEST_WAIT: Duration = Duration::from_millis(1);
@@ -72,8 +73,7 @@ pub(super) struct Requester {
     current: NodeId,
     /// The node that was asked for the members last, and when to ask it again.
     members_due: Option<(NodeId, Time)>,
-    /// The times of reads, and of the other requests, which wait for disks.
-    timers: [ReplyTimer; 2],
+    timers: Timers,
     request: Vec<u8>,
     /// The request, if it is longer than a datagram.
     long_request: Option<Bytes>,
@@ -100,20 +100,15 @@ struct PendingRequest {
 }
 
 impl PendingRequest {
-    /// Learns from a short request that has got an answer of this size.
-    fn adapt_timer(&self, now: Time, timer: &mut ReplyTimer, search: &Search, size: usize) {
+    /// What the timers learn from an answer of this size.
+    fn answered(&self, now: Time, search: &Search, size: usize) -> Answered {
         // The fragments of an answer may also arrive all at once.
         let (at, sent) = self.answer_begun.unwrap_or((now, self.sent));
-        let (time, is_long) = (at.since(search.begun()), size > SAFE_DATAGRAM);
-        match sent {
-            1 if is_long && (size > MAX_DATAGRAM || !search.is_typical()) => {
-                timer.measure_long(time)
-            }
-            // Otherwise a refusal has caused the copies.
-            2.. if is_long && time >= timer.timeout => timer.back_off(),
-            _ if !search.is_typical() => {}
-            1 => timer.measure(time),
-            _ => timer.back_off(),
+        Answered {
+            time: at.since(search.begun()),
+            sent,
+            size,
+            is_typical: search.is_typical(),
         }
     }
 }
@@ -133,7 +128,7 @@ impl Requester {
             servers: Servers::new(&config, system.local, system.lookups),
             current: NO_NODE,
             members_due: None,
-            timers: [ReplyTimer::new(), ReplyTimer::new()],
+            timers: Timers::new(),
             request: vec![0; socket.room(config.max_datagram)],
             long_request: None,
             long: LongRequests::new(config.cluster, config.max_datagram, &socket, random.u64(..)),
@@ -184,7 +179,7 @@ impl Requester {
         let work = Duration::from_nanos(pending.size as u64 * TIME_PER_BYTE);
         let info = RequestInfo {
             target,
-            timeout: self.timers[usize::from(writes)].timeout,
+            timeout: self.timers.reply_timeout(writes, self.config.timeout),
             long: self.long_request.is_some().then_some(work),
             stretch: 1.0 + self.random.f64() / 2.0,
         };
@@ -213,8 +208,8 @@ impl Requester {
                     }
                     if self.long_request.is_none() {
                         let (now, size) = (self.now(), outcome.size() as usize);
-                        let timer = &mut self.timers[usize::from(writes)];
-                        pending.adapt_timer(now, timer, &search, size);
+                        let answered = pending.answered(now, &search, size);
+                        self.timers.learn(writes, &answered);
                     }
                     self.ask_for_members(lists_members);
                     return Ok(outcome);

@@ -89,12 +89,7 @@ fn a_client_learns_to_wait_for_late_long_answers() {
     for (earlier_reads, length) in [(0, 5000), (20, 5000), (0, 100_000), (20, 100_000)] {
         let (network, mut client) = three_nodes(earlier_reads);
         for read in 0..12 {
-            let mut site = network.site();
-            let until = site.now() + ms(400);
-            for node in site.nodes.values_mut() {
-                (node.stalls_until, node.answer_length) = (until, length);
-            }
-            drop(site);
+            stall(&network, ms(400), length);
             client.read("a").unwrap();
             let calls = Vec::from_iter(network.site().nodes.values().map(|it| it.latest_call));
             let asked = calls
@@ -106,9 +101,60 @@ fn a_client_learns_to_wait_for_late_long_answers() {
     }
 }
 
-fn three_nodes(earlier_reads: u32) -> (Network, Client) {
+/// What follows a time in which all nodes were late.
+#[derive(Clone, Copy, Debug)]
+enum Afterwards {
+    StillLate,
+    /// They recover, and the node that serves the client falls silent after so many bytes.
+    Silent(usize),
+}
+
+#[test]
+fn late_answers_leave_time_for_another_node() {
+    use Afterwards::*;
+    let mut cells = Vec::new();
+    for timeout in [500, 1000, 2000, 10_000] {
+        for late in [50, 300, 600, 850, 1500] {
+            for length in [1, 5000, 100_000] {
+                for afterwards in [StillLate, Silent(0), Silent(length / 2)] {
+                    cells.push((ms(timeout), ms(late), length, afterwards));
+                }
+            }
+        }
+    }
+    cells.retain(|(timeout, late, ..)| late < timeout);
+    check_cells(&cells, |&(timeout, late, length, afterwards)| {
+        let (network, mut client) = three_nodes_with_timeout(timeout, 0);
+        for _ in 0..8 {
+            stall(&network, late, length);
+            client.read("a").map_err(|why| format!("late: {why}"))?;
+            network.site().pause(ms(2200));
+        }
+        network.site().sent_by.clear();
+        match afterwards {
+            StillLate => stall(&network, late, length),
+            Silent(bytes) => network.site().failure = Some((bytes, State::Silent)),
+        }
+        client.read("a").map(drop).map_err(|why| why.to_string())
+    });
+}
+
+/// Lets all nodes answer after this time, with so many bytes.
+fn stall(network: &Network, time: Duration, length: usize) {
+    let mut site = network.site();
+    let until = site.now() + time;
+    for node in site.nodes.values_mut() {
+        (node.stalls_until, node.answer_length) = (until, length);
+    }
+}
+
+pub fn three_nodes(earlier_reads: u32) -> (Network, Client) {
+    three_nodes_with_timeout(TIMEOUT, earlier_reads)
+}
+
+fn three_nodes_with_timeout(timeout: Duration, earlier_reads: u32) -> (Network, Client) {
     let mut config = ClientConfig::new(CLUSTER, [1, 2, 3].map(|id| (NodeId(id), address(id))));
-    config.timeout = TIMEOUT;
+    config.timeout = timeout;
     let mut nodes = Node::cluster(&[1, 2, 3], 5, 1);
     for (id, node) in &mut nodes {
         node.sender = Some(Sender::new(*id));
