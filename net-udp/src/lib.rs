@@ -147,7 +147,7 @@ mod manual {
 #[doc(hidden)]
 pub mod internals {
     pub use crate::authentication::tickets::{Admission, Header, Kind, Ticket, Tickets};
-    pub use crate::client::system::ClientSystem;
+    pub use crate::client::system::{ClientSystem, RECEIVE_BUFFER as CLIENT_RECEIVE_BUFFER};
     pub use crate::fragment::{FragmentSender, Packet};
     pub use crate::joined::Joined;
     pub use crate::link::probe::{Finding, OpenProbe, Probe, Question};

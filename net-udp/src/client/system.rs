@@ -13,7 +13,7 @@ use crate::random;
 use crate::socket::{ClientDatagrams, Datagrams, Socket, any_address};
 
 /// The receive buffer for which a client asks, in bytes. It limits the window of a long answer.
-const RECEIVE_BUFFER: usize = 512 << 10;
+pub const RECEIVE_BUFFER: usize = 512 << 10;
 
 /// The surroundings of a client.
 pub struct ClientSystem {

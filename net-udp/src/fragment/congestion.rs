@@ -30,6 +30,13 @@ const FIRST_RATE: f64 = 62_500.0;
 const MIN_LIMIT: usize = 16 << 10;
 const MAX_LIMIT: usize = 1 << 20;
 
+/// The largest window of an answer to a client: these bytes, or what this rate carries in a round
+/// trip. The delay alone permits a queue that slows each commit, and it shows a token bucket only
+/// when a whole window waits there. The rate, in bytes per second, carries the longest answer in
+/// less than half of a client's default timeout.
+const ANSWER_WINDOW: usize = 52 << 10;
+const ANSWER_RATE: f64 = 4e6;
+
 /// The limits of the time without an ack after which the sender repeats fragments. The upper one is
 /// higher if two round trips take longer.
 const MIN_TIMEOUT: Duration = Duration::from_millis(4);
@@ -62,6 +69,8 @@ pub(super) struct Path {
     pub(super) least: usize,
     /// The length that the sender would like to use.
     pub(super) longest: usize,
+    /// Whether it carries answers over a link that the messages to other nodes need, too.
+    pub(super) is_to_remote_client: bool,
     round_trip: RoundTrip,
     /// The time of a round trip without a queue, and the latest times.
     shortest: Duration,
@@ -96,6 +105,7 @@ impl Path {
             // The difference is the envelope of an authenticated datagram.
             least: MIN_DATAGRAM - (SAFE_DATAGRAM - safe),
             longest,
+            is_to_remote_client: false,
             round_trip: RoundTrip::default(),
             shortest: Duration::ZERO,
             recent: [Duration::ZERO; 3],
@@ -130,7 +140,13 @@ impl Path {
 
     /// The number of bytes that may be in flight.
     pub(super) fn bytes(&self) -> usize {
-        self.window.min(self.limit)
+        let bytes = self.window.min(self.limit);
+        if self.is_to_remote_client {
+            let for_distance = (ANSWER_RATE * self.shortest.as_secs_f64()) as usize;
+            bytes.min(ANSWER_WINDOW.max(for_distance))
+        } else {
+            bytes
+        }
     }
 
     /// The same in fragments of this length.

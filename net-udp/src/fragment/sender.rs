@@ -55,8 +55,11 @@ impl SenderFactory {
     /// On loopback, a late ack shows a busy client. Elsewhere it may show a link that is too slow
     /// for long datagrams, which would delay heartbeats.
     pub(crate) fn for_client(&mut self, address: SocketAddr) -> FragmentSender {
+        if !address.ip().is_loopback() {
+            return self.to(address).for_remote_client();
+        }
         FragmentSender {
-            forgives_lateness: address.ip().is_loopback(),
+            forgives_lateness: true,
             ..self.to(address)
         }
     }
@@ -143,6 +146,12 @@ impl FragmentSender {
             forgives_lateness: false,
             has_restarted: false,
         }
+    }
+
+    /// The same with the smaller window for answers to another machine.
+    pub fn for_remote_client(mut self) -> FragmentSender {
+        self.path.is_to_remote_client = true;
+        self
     }
 
     /// Begins to send a message. An earlier one that is incomplete is abandoned.

@@ -291,20 +291,35 @@ fn long_datagrams_survive_a_smaller_path_mtu() {
     assert!(world.got == [message.clone(), message]);
 }
 
-/// A network with a limit below that of IPv6, which drops fragments and reports nothing. The limit
-/// applies from the beginning, and then from the middle of a transfer on.
+fn senders() -> SenderFactory {
+    SenderFactory {
+        max_datagram: SAFE_DATAGRAM,
+        safe_datagram: SAFE_DATAGRAM,
+        random: Rng::with_seed(1),
+    }
+}
+
+#[test]
+fn only_a_client_on_another_machine_gets_the_smaller_window() {
+    let window = |sender| {
+        let mut world = World::new(1, SAFE_DATAGRAM, FAST);
+        world.sender = sender;
+        world.transfer(&vec![7; 2 << 20]);
+        world.sender.window()
+    };
+    let (local, remote) = (source(1).1, ([192, 0, 2, 1], 1).into());
+    assert_eq!(window(senders().for_client(remote)), 52 << 10);
+    assert_eq!(window(senders().for_client(local)), FAST.queue / 4);
+    assert_eq!(window(senders().to(remote)), FAST.queue / 4);
+}
+
 /// A busy machine pauses the receiver at each step of a transfer, also between the handshakes.
 #[test]
 fn a_late_client_on_loopback_keeps_its_long_datagrams() {
     let (longest, message) = (LOOPBACK_DATAGRAM, vec![7; 200_000]);
     for (steps, pause) in (0..12).flat_map(|steps| [(steps, 100), (steps, 900)]) {
         let mut world = World::new(1, longest, Network { longest, ..FAST });
-        let mut senders = SenderFactory {
-            max_datagram: SAFE_DATAGRAM,
-            safe_datagram: SAFE_DATAGRAM,
-            random: Rng::with_seed(1),
-        };
-        world.sender = senders.for_client(source(1).1);
+        world.sender = senders().for_client(source(1).1);
         world.sender.begin(world.now, message.clone().into());
         (0..steps).for_each(|_| assert!(world.step()));
         world.free[0] = world.now + pause * MILLISECOND;
@@ -321,6 +336,8 @@ fn a_late_client_on_loopback_keeps_its_long_datagrams() {
     }
 }
 
+/// A network with a limit below that of IPv6, which drops fragments and reports nothing. The limit
+/// applies from the beginning, and then from the middle of a transfer on.
 #[test]
 fn messages_survive_a_network_that_carries_only_short_datagrams() {
     let message = content(&mut Rng::with_seed(1), 100_000);

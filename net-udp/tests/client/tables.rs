@@ -8,6 +8,7 @@ mod network;
 mod node;
 mod sender;
 mod timeouts;
+mod windows;
 
 use std::fmt::Debug;
 use std::io::Read;

@@ -9,7 +9,9 @@ use std::time::Duration;
 use biglock::lock::{Guarded, Monitor};
 use biglock::{Clock, Outside, Time};
 use biglock_udp::codec::SAFE_DATAGRAM;
-use biglock_udp::internals::{ClientDatagrams, ClientSystem, Datagrams, HostLookups, Received};
+use biglock_udp::internals::{
+    CLIENT_RECEIVE_BUFFER, ClientDatagrams, ClientSystem, Datagrams, HostLookups, Received,
+};
 use biglock_udp::{Client, ClientConfig, NodeAddress};
 use fastrand::Rng;
 
@@ -39,10 +41,16 @@ pub struct Site {
     pub nodes: Nodes,
     /// The time that a byte takes on the client's link.
     pub byte_time: Duration,
+    /// The delay of that link in each direction.
+    pub delay: Duration,
     /// Until when that link is in use, towards the nodes and back.
     link_in_use: [Time; 2],
     /// The same for the link of each node.
     uplink_in_use: BTreeMap<u64, Time>,
+    /// The bytes that pass those links at once before they become slow, as with a token bucket.
+    pub burst: usize,
+    /// The longest time that a datagram has spent there.
+    pub longest_queue: Duration,
     /// The share of datagrams that are lost before the client's link, in each direction.
     pub loss_percent: u8,
     random: Rng,
@@ -92,7 +100,7 @@ impl Site {
     fn cross_link(&mut self, direction: usize, length: usize) -> Time {
         let begin = self.link_in_use[direction].max(self.now());
         self.link_in_use[direction] = begin + self.byte_time * length as u32;
-        self.link_in_use[direction] + ms(1)
+        self.link_in_use[direction] + self.delay
     }
 
     /// Lets time pass up to `until`, a closed port, or a datagram for the client.
@@ -139,9 +147,12 @@ impl Site {
             replies.extend(node.take_replies(now).into_iter().map(|it| (*host, it)));
         }
         for (host, datagram) in replies {
-            let time = self.nodes[&host].byte_time * datagram.len() as u32;
+            let slow_bytes = datagram.len().saturating_sub(self.burst);
+            self.burst = self.burst.saturating_sub(datagram.len());
+            let time = self.nodes[&host].byte_time * slow_bytes as u32;
             let in_use = self.uplink_in_use.entry(host).or_default();
             *in_use = now.max(*in_use) + time;
+            self.longest_queue = self.longest_queue.max(in_use.since(now));
             match *in_use {
                 later if later > now => self.schedule(later, Event::AtLink(host, datagram)),
                 _ => self.send_to_client(host, datagram),
@@ -187,8 +198,11 @@ impl Network {
         let network = Network(Arc::new(Mutex::new(Site {
             nodes,
             byte_time: Duration::ZERO,
+            delay: ms(1),
             link_in_use: [Time::ZERO; 2],
             uplink_in_use: BTreeMap::new(),
+            burst: 0,
+            longest_queue: Duration::ZERO,
             loss_percent: 0,
             random: Rng::with_seed(1),
             carried: 0,
@@ -242,7 +256,8 @@ impl Datagrams for Network {
     }
 
     fn receive_buffer(&self) -> usize {
-        1 << 20
+        // Linux doubles it.
+        2 * CLIENT_RECEIVE_BUFFER
     }
 }
 

@@ -1,4 +1,4 @@
-//! Sends the long replies of a scripted node with the shipped sender, as every release does.
+//! Sends the long replies of a scripted node with the shipped sender.
 
 use biglock::Time;
 use biglock_udp::codec::{self, ClientReply, Outcome, Part, SAFE_DATAGRAM};
@@ -17,7 +17,8 @@ pub struct Sender {
 impl Sender {
     pub fn new(node: u64) -> Sender {
         Sender {
-            fragments: FragmentSender::new(SAFE_DATAGRAM, SAFE_DATAGRAM, node as u32),
+            fragments: FragmentSender::new(SAFE_DATAGRAM, SAFE_DATAGRAM, node as u32)
+                .for_remote_client(),
             xid: 0,
             lost_beginnings: 0,
             is_ready: false,
