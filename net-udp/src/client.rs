@@ -24,6 +24,7 @@ pub(crate) mod status_query;
 pub(crate) mod system;
 mod timers;
 mod typed;
+mod unread;
 
 pub use backup::RemoteBackup;
 pub use calls::Client;

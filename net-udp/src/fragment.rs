@@ -15,7 +15,6 @@ mod sender;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use congestion::LOOPBACK_DATAGRAM;
 pub(crate) use reassembly::{Incomplete, Reassembler, Source};
 pub(crate) use sender::SenderFactory;
 pub use sender::{FragmentSender, Packet};

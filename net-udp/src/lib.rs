@@ -155,6 +155,7 @@ pub mod internals {
     pub use crate::locked_state::{TransportState, WaiterKind};
     pub use crate::peers::HostLookups;
     pub use crate::small_file::read_small_file;
-    pub use crate::socket::{ClientDatagrams, Datagrams, Received};
+    pub use crate::socket::batch::Batch;
+    pub use crate::socket::{ClientDatagrams, Datagrams, Received, ReceivedBatch};
     pub use crate::transport::{Lookup, ProcessChecks, Receiver, Sender};
 }

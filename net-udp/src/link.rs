@@ -6,7 +6,7 @@ pub(crate) mod probe;
 pub(crate) mod system;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Weak};
 
 use biglock::codec::TooLong;
@@ -15,14 +15,16 @@ use biglock::raft::Body;
 use biglock::{Message, NodeId, Outside, Time};
 use smallvec::SmallVec;
 
+use crate::authentication::tickets::Header;
 use crate::authentication::{self, Keys};
-use crate::codec::{Frame, MAX_DATAGRAM, Part, size_of};
+use crate::codec::{Frame, MAX_DATAGRAM, Part, SAFE_DATAGRAM, size_of};
 use crate::compat::log_targets::TRANSPORT as LOG;
-use crate::fragment::{LOOPBACK_DATAGRAM, Source};
-use crate::locked_state::long_messages::Packets;
+use crate::fragment::{Packet, Source};
+use crate::locked_state::long_messages::{Packets, To};
 use crate::locked_state::{Destination, TransportState};
 use crate::peers::Sending;
-use crate::socket::{Datagrams, own_address, with_buffer};
+use crate::socket::batch::Batch;
+use crate::socket::{Datagrams, own_address, with_buffer, with_joiner};
 use counters::LiveCounters;
 use system::System;
 
@@ -80,17 +82,32 @@ impl Link {
         datagram: &[u8],
         to: SocketAddr,
     ) -> io::Result<()> {
+        let (header, own) = self.address(outside, datagram, to);
+        self.seal(header, datagram, |bytes| {
+            self.socket()?.send(bytes, to, own)
+        })
+    }
+
+    /// The header of a datagram if there are keys, and its source if the socket has several.
+    fn address(
+        &self,
+        outside: &mut Outside,
+        datagram: &[u8],
+        to: SocketAddr,
+    ) -> (Option<Header>, Option<IpAddr>) {
         let keys = self.keys.as_ref();
         if keys.is_none() && !self.local.ip().is_unspecified() {
-            return self.socket()?.send(datagram, to, None);
+            return (None, None);
         }
-        let (header, own) = self.enter(outside, "address a datagram", |state| {
+        self.enter(outside, "address a datagram", |state| {
             let now = state.now();
             let header = keys.map(|_| state.tickets.outgoing(now, to, datagram));
             (header, state.reply_addresses.get(&to).copied())
-        });
-        let send = |bytes: &[u8]| self.socket()?.send(bytes, to, own);
-        match keys.zip(header) {
+        })
+    }
+
+    fn seal<R>(&self, header: Option<Header>, datagram: &[u8], send: impl FnOnce(&[u8]) -> R) -> R {
+        match self.keys.as_ref().zip(header) {
             Some((keys, header)) => authentication::seal(keys, header, datagram, send),
             None => send(datagram),
         }
@@ -216,9 +233,9 @@ impl Link {
         frame.clear();
     }
 
-    /// Sends a part of a long message. If the system refuses it, it counts as lost.
+    /// Sends an ack or a handshake reply. If the system refuses it, it counts as lost.
     pub(crate) fn send_part(&self, outside: &mut Outside, part: &Part<'_>, (id, to): Source) {
-        with_buffer(self.max_datagram.max(LOOPBACK_DATAGRAM), |buffer| {
+        with_buffer(SAFE_DATAGRAM, |buffer| {
             let encoded = part.encode(buffer, self.cluster, self.id, id);
             if let Err(error) = self.send_encoded(outside, encoded, to) {
                 tracing::debug!(target: LOG, node = self.id.0, %to, %error, "part not sent");
@@ -231,13 +248,51 @@ impl Link {
         let mut sent = 0;
         while !packets.is_empty() {
             sent += packets.len();
-            for (to, address, mut packet) in packets {
-                self.send_part(outside, &packet.part(), (to.id(), address));
+            for run in packets.chunk_by_mut(|a, b| a.1 == b.1) {
+                self.send_joined(outside, run[0].1, run);
             }
             packets = self.enter(outside, "finish sending", |state| {
                 let now = state.now();
                 state.long.sent(now, sent < enough)
             });
+        }
+    }
+
+    /// Sends parts to one address, in as few batches as possible.
+    fn send_joined(
+        &self,
+        outside: &mut Outside,
+        to: SocketAddr,
+        packets: &mut [(To, SocketAddr, Packet)],
+    ) {
+        with_joiner(|buffer, joiner| {
+            let (mut header, mut own) = (None, None);
+            for (position, (receiver, _, packet)) in packets.iter_mut().enumerate() {
+                let part = packet.part();
+                let Ok(datagram) = part.encode(buffer, self.cluster, self.id, receiver.id()) else {
+                    continue;
+                };
+                if position == 0 || self.keys.is_some() {
+                    (header, own) = self.address(outside, datagram, to);
+                }
+                self.seal(header, datagram, |bytes| {
+                    joiner.push(bytes, |batch| self.send_batch(batch, to, own));
+                });
+            }
+            joiner.flush(|batch| self.send_batch(batch, to, own));
+        });
+    }
+
+    /// Sends the datagrams together, or else singly. One that is still refused counts as lost.
+    fn send_batch(&self, batch: Batch<'_>, to: SocketAddr, own: Option<IpAddr>) {
+        let Ok(socket) = self.socket() else { return };
+        if batch.has_several() && socket.send_batch(batch, to, own).is_ok() {
+            return;
+        }
+        for datagram in batch.datagrams() {
+            if let Err(error) = socket.send(datagram, to, own) {
+                tracing::debug!(target: LOG, node = self.id.0, %to, %error, "part not sent");
+            }
         }
     }
 

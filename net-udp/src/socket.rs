@@ -1,7 +1,8 @@
-//! The UDP socket of a node or a client. It can answer from the address that was asked, and reaches
-//! IPv4 addresses from an IPv6 socket.
+//! The UDP socket of a node or a client. It can answer from the address that was asked, reaches
+//! IPv4 addresses from an IPv6 socket, and passes several datagrams in one system call.
 
 mod addresses;
+pub(crate) mod batch;
 pub(crate) mod probe_port;
 #[cfg_attr(
     any(target_os = "linux", target_os = "android"),
@@ -24,14 +25,22 @@ use socket2::{Domain, Protocol, SockRef, Type};
 
 use addresses::without_mapping;
 pub(crate) use addresses::{any_address, own_address};
+use batch::{BATCH_BUFFER, Batch, Joiner};
 use probe_port::ProbePort;
-use system::ReplyAddresses;
 
 /// The length of a datagram, its source, and the own address to which it was sent if the socket
 /// listens on several.
 pub type Received = (usize, SocketAddr, Option<IpAddr>);
 
-/// The calls of a socket, which models replace.
+/// The same for a [`Batch`], and the length of each of its datagrams.
+pub type ReceivedBatch = (Received, usize);
+
+fn single(received: Received) -> ReceivedBatch {
+    (received, received.0)
+}
+
+/// The calls of a socket, which models replace. Nodes and clients receive by the methods for
+/// batches, whose defaults pass single datagrams.
 pub trait Datagrams: Send + Sync {
     /// Sends a datagram, if possible from the address `own`.
     fn send(&self, bytes: &[u8], to: SocketAddr, own: Option<IpAddr>) -> io::Result<()>;
@@ -41,6 +50,21 @@ pub trait Datagrams: Send + Sync {
 
     /// Receives a datagram that has already arrived.
     fn receive_now(&self, buffer: &mut [u8]) -> Option<Received>;
+
+    /// Sends several datagrams in one call. After an error, the caller sends them singly.
+    fn send_batch(&self, _: Batch<'_>, _to: SocketAddr, _own: Option<IpAddr>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Like [`receive`](Datagrams::receive), for datagrams that the system may have joined.
+    fn receive_batch(&self, buffer: &mut [u8], soon: bool) -> io::Result<ReceivedBatch> {
+        self.receive(buffer, soon).map(single)
+    }
+
+    /// The same for [`receive_now`](Datagrams::receive_now).
+    fn receive_batch_now(&self, buffer: &mut [u8]) -> Option<ReceivedBatch> {
+        self.receive_now(buffer).map(single)
+    }
 
     /// The size of the receive buffer of the system, in bytes.
     fn receive_buffer(&self) -> usize;
@@ -62,6 +86,11 @@ pub trait ClientDatagrams: Datagrams + UnwindSafe + RefUnwindSafe {
     /// report of a closed port.
     fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received>;
 
+    /// The same for datagrams that the system may have joined.
+    fn receive_batch_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<ReceivedBatch> {
+        self.receive_within(buffer, wait).map(single)
+    }
+
     /// Takes the next of these reports.
     fn next_closed_port(&self) -> Option<SocketAddr>;
 
@@ -74,8 +103,10 @@ pub trait ClientDatagrams: Datagrams + UnwindSafe + RefUnwindSafe {
 pub(crate) struct Socket {
     pub(crate) udp: UdpSocket,
     is_ipv6: bool,
-    /// Only for a socket that listens on several addresses.
-    replies: Option<ReplyAddresses>,
+    /// Whether the system reports the address to which each datagram was sent.
+    has_reply_addresses: bool,
+    /// Whether the system splits and joins batches.
+    has_offload: bool,
     pub(crate) probe_port: Option<ProbePort>,
 }
 
@@ -118,7 +149,8 @@ impl Socket {
         Ok(Socket {
             udp: socket.into(),
             is_ipv6: address.is_ipv6(),
-            replies: None,
+            has_reply_addresses: false,
+            has_offload: false,
             probe_port: None,
         })
     }
@@ -128,8 +160,15 @@ impl Socket {
     pub(crate) fn with_reply_addresses(mut self) -> Socket {
         let local = self.udp.local_addr();
         if local.is_ok_and(|local| local.ip().is_unspecified()) {
-            self.replies = ReplyAddresses::of(&self.udp);
+            self.has_reply_addresses = system::report_own_addresses(&self.udp, self.is_ipv6);
         }
+        self
+    }
+
+    /// Sends and receives batches, if that is wanted and the system can. Then only the methods for
+    /// batches show where a received datagram ends.
+    pub(crate) fn with_offload(mut self, is_wanted: bool) -> Socket {
+        self.has_offload = is_wanted && system::enable_offload(&self.udp);
         self
     }
 
@@ -153,12 +192,18 @@ impl Socket {
 
 impl ClientDatagrams for Socket {
     fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
+        Ok(self.receive_batch_within(buffer, wait)?.0)
+    }
+
+    fn receive_batch_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<ReceivedBatch> {
         match system::wait_for_event(&self.udp, wait) {
-            Some(true) => self.receive_now(buffer).ok_or(io::ErrorKind::Other.into()),
+            Some(true) => self
+                .receive_batch_now(buffer)
+                .ok_or(io::ErrorKind::Other.into()),
             Some(false) => Err(io::ErrorKind::TimedOut.into()),
             None => {
                 self.udp.set_read_timeout(Some(wait))?;
-                self.receive(buffer, false)
+                self.receive_batch(buffer, false)
             }
         }
     }
@@ -176,22 +221,36 @@ impl ClientDatagrams for Socket {
 impl Datagrams for Socket {
     fn send(&self, bytes: &[u8], to: SocketAddr, own: Option<IpAddr>) -> io::Result<()> {
         let address = self.mapped(to);
-        if let (Some(replies), Some(own)) = (&self.replies, own)
-            && replies.send(&self.udp, bytes, address, own)
-        {
+        // The machine may have lost that address.
+        if own.is_some() && system::send(&self.udp, Batch::single(bytes), address, own).is_ok() {
             return Ok(());
         }
         self.udp.send_to(bytes, address).map(drop)
     }
 
+    fn send_batch(&self, batch: Batch<'_>, to: SocketAddr, own: Option<IpAddr>) -> io::Result<()> {
+        if !self.has_offload {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        system::send(&self.udp, batch, self.mapped(to), own)
+    }
+
     fn receive(&self, buffer: &mut [u8], soon: bool) -> io::Result<Received> {
+        Ok(self.receive_batch(buffer, soon)?.0)
+    }
+
+    fn receive_now(&self, buffer: &mut [u8]) -> Option<Received> {
+        Some(self.receive_batch_now(buffer)?.0)
+    }
+
+    fn receive_batch(&self, buffer: &mut [u8], soon: bool) -> io::Result<ReceivedBatch> {
         // The first poll comes even if no spin follows. Then the blocking call replaces it.
         let mut is_first = true;
         let poll = || {
             if std::mem::take(&mut is_first) {
                 None
             } else {
-                self.receive_now(buffer)
+                self.receive_batch_now(buffer)
             }
         };
         if soon
@@ -200,29 +259,27 @@ impl Datagrams for Socket {
         {
             return Ok(received);
         }
-        let ((length, from), own) = match &self.replies {
-            Some(replies) => replies.receive(&self.udp, buffer, true)?,
-            None => (self.udp.recv_from(buffer)?, None),
-        };
-        Ok((length, without_mapping(from), own))
+        if self.has_offload || self.has_reply_addresses {
+            return system::receive(&self.udp, buffer, true);
+        }
+        let (length, from) = self.udp.recv_from(buffer)?;
+        Ok(single((length, without_mapping(from), None)))
     }
 
     #[cfg(unix)]
-    fn receive_now(&self, buffer: &mut [u8]) -> Option<Received> {
+    fn receive_batch_now(&self, buffer: &mut [u8]) -> Option<ReceivedBatch> {
         use rustix::net::{RecvFlags, recvfrom};
-        let ((length, from), own) = match &self.replies {
-            Some(replies) => replies.receive(&self.udp, buffer, false).ok()?,
-            None => {
-                let (length, _, from) = recvfrom(&self.udp, buffer, RecvFlags::DONTWAIT).ok()?;
-                ((length, SocketAddr::try_from(from?).ok()?), None)
-            }
-        };
-        Some((length, without_mapping(from), own))
+        if self.has_offload || self.has_reply_addresses {
+            return system::receive(&self.udp, buffer, false).ok();
+        }
+        let (length, _, from) = recvfrom(&self.udp, buffer, RecvFlags::DONTWAIT).ok()?;
+        let from = SocketAddr::try_from(from?).ok()?;
+        Some(single((length, without_mapping(from), None)))
     }
 
     /// On other systems, datagrams are processed one by one.
     #[cfg(not(unix))]
-    fn receive_now(&self, _: &mut [u8]) -> Option<Received> {
+    fn receive_batch_now(&self, _: &mut [u8]) -> Option<ReceivedBatch> {
         None
     }
 
@@ -252,6 +309,14 @@ pub(crate) fn with_buffer(length: usize, body: impl FnOnce(&mut [u8])) {
     }
     body(&mut buffer[..length]);
     let _ = BUFFER.try_with(|kept| kept.set(buffer));
+}
+
+/// Provides a buffer to encode any datagram, and a joiner.
+pub(crate) fn with_joiner(body: impl FnOnce(&mut [u8], &mut Joiner<'_>)) {
+    with_buffer(2 * BATCH_BUFFER, |buffer| {
+        let (datagram, batch) = buffer.split_at_mut(BATCH_BUFFER);
+        body(datagram, &mut Joiner::new(batch));
+    });
 }
 
 /// Whether a receive call has timed out. Systems use one of two names for that.

@@ -1,5 +1,6 @@
 //! The envelope of an authenticated datagram: the header before it, and the hash after it.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::io;
 
@@ -8,7 +9,7 @@ use bytes::{Buf, BufMut};
 
 use super::keys::{HASH, Keys};
 use super::tickets::{Admission, Header, Kind, Ticket};
-use crate::codec::{HEADER, MAX_DATAGRAM, STATUS_DATAGRAM, is_status_request, max_payload};
+use crate::codec::{MAX_DATAGRAM, STATUS_DATAGRAM, is_status_request, max_payload};
 
 /// The first byte of an authenticated datagram. It is no version of the format, so a node without
 /// keys drops it.
@@ -39,28 +40,27 @@ thread_local! {
 }
 
 impl Admission {
-    /// Sends the ticket that the sender needs, if it needs one. Returns the content of the datagram
-    /// of this length in `buffer`, or `None` if it only concerned tickets.
+    /// Sends the ticket that the sender needs, if it needs one. Returns the content of the datagram,
+    /// or `None` if it only concerned tickets.
     pub(crate) fn open<'b>(
         &self,
         keys: &Keys,
         header: Header,
-        buffer: &'b mut [u8],
-        length: usize,
+        sealed: &'b [u8],
         send: impl FnOnce(&[u8]) -> io::Result<()>,
-    ) -> Result<Option<&'b [u8]>, Refused> {
+    ) -> Result<Option<Cow<'b, [u8]>>, Refused> {
         if let Some((answer, number)) = self.answer {
             // A lost answer is like a lost datagram: the sender repeats what matters.
             let _ = seal(keys, answer, &number.to_be_bytes(), send);
         }
-        let end = length - HASH;
+        let content = &sealed[BEFORE..sealed.len() - HASH];
         if self.refused {
             return Err(Refused::Replayed);
         }
-        if header.kind != Kind::Datagram || buffer[BEFORE..end] == NOTHING {
+        if header.kind != Kind::Datagram || content == NOTHING {
             return Ok(None);
         }
-        Ok(Some(with_padding(buffer, end)))
+        Ok(Some(with_padding(content)))
     }
 }
 
@@ -76,12 +76,12 @@ pub(crate) fn is_max_datagram(has_keys: bool, length: usize) -> bool {
 }
 
 /// Passes the datagram with its header and its hash to `send`. A question does not contain it.
-pub(crate) fn seal(
+pub(crate) fn seal<R>(
     keys: &Keys,
     header: Header,
     datagram: &[u8],
-    send: impl FnOnce(&[u8]) -> io::Result<()>,
-) -> io::Result<()> {
+    send: impl FnOnce(&[u8]) -> R,
+) -> R {
     let content = if header.kind == Kind::Question || datagram.is_empty() {
         [&NOTHING[..], &[]]
     } else {
@@ -151,16 +151,12 @@ fn without_padding(datagram: &[u8]) -> [&[u8]; 2] {
     }
 }
 
-/// Restores the padding of a status request. Its content ends at `end`.
-fn with_padding(buffer: &mut [u8], end: usize) -> &[u8] {
-    let whole = BEFORE + STATUS_DATAGRAM;
-    if end == whole - OVERHEAD
-        && is_status_request(&buffer[BEFORE..BEFORE + HEADER])
-        && let Some([last, padding @ .., moved]) = buffer.get_mut(end - 1..whole)
-    {
-        padding.fill(0);
-        *moved = std::mem::take(last);
-        return &buffer[BEFORE..whole];
+/// Restores the padding of a status request. That needs a copy, because the next datagram of a
+/// batch follows this one.
+fn with_padding(content: &[u8]) -> Cow<'_, [u8]> {
+    if content.len() != STATUS_DATAGRAM - OVERHEAD || !is_status_request(content) {
+        return content.into();
     }
-    &buffer[BEFORE..end]
+    let (start, last) = content.split_at(content.len() - 1);
+    [start, &[0; OVERHEAD], last].concat().into()
 }

@@ -34,10 +34,8 @@ fn open(
     sealed: &[u8],
     from: &ClientSocket,
 ) -> Result<Option<Vec<u8>>, Refused> {
-    let mut buffer = sealed.to_vec();
-    buffer.resize(4000, 7);
-    let opened = socket.open(&mut buffer, sealed.len(), address(from));
-    opened.map(|content| content.map(<[u8]>::to_vec))
+    let opened = socket.open(sealed, address(from));
+    opened.map(|content| content.map(Vec::from))
 }
 
 /// Two sockets that have tickets of each other.
@@ -117,7 +115,7 @@ fn a_socket_without_keys_sends_and_accepts_plain_datagrams() {
     a.send_to(b"plain", to).unwrap();
     let got = sealed(&b);
     assert_eq!(got, b"plain");
-    assert_eq!(b.open(&mut got.clone(), got.len(), to), Ok(Some(&got[..])));
+    assert_eq!(b.open(&got, to), Ok(Some(got[..].into())));
 }
 
 /// A program may keep a client in a thread-local value, which closes its session at the end of the
@@ -139,7 +137,7 @@ fn a_thread_that_ends_still_encodes_seals_and_decodes() {
             number: 1,
         };
         crate::socket::with_buffer(100, |datagram| {
-            seal(&Keys::new([KEY]).unwrap(), header, datagram, |_| Ok(())).unwrap();
+            seal(&Keys::new([KEY]).unwrap(), header, datagram, |_| ());
         });
         decode_shared::<Payload, 100>(&bytes.into()).unwrap()
     }

@@ -38,6 +38,9 @@ pub struct ClientConfig {
     /// 1,200, which no network fragments. To nodes on this machine, the client also sends longer
     /// ones.
     pub max_datagram: usize,
+    /// The same as [`UdpConfig::offload`](crate::UdpConfig::offload), for this client. Default:
+    /// true.
+    pub offload: bool,
     /// The maximum length of a command or question, in bytes, up to 16 MiB. `None`, the default, is
     /// 16 MiB; but if `max_datagram` is not the default, a command must fit into one datagram, as
     /// in release 0.1.0.
@@ -61,6 +64,7 @@ impl ClientConfig {
             timeout: Duration::from_secs(10),
             patience: Duration::from_secs(60),
             max_datagram: SAFE_DATAGRAM,
+            offload: true,
             max_command_bytes: None,
             keys: None,
         }

@@ -8,11 +8,12 @@ use fastrand::Rng;
 
 use super::answers::{Answers, Choice};
 use super::socket::AnySocket;
+use super::unread::Unread;
 use crate::codec::{
-    self, ClientReply, Content, Fragment, MAX_CONTENT, MAX_DATAGRAM, NO_NODE, Part, SAFE_DATAGRAM,
+    self, ClientReply, Content, Fragment, MAX_CONTENT, NO_NODE, Part, SAFE_DATAGRAM,
 };
 use crate::fragment::{FragmentSender, Reassembler, SenderFactory, Source};
-use crate::socket::with_buffer;
+use crate::socket::{with_buffer, with_joiner};
 
 /// The number of datagrams after which the client acknowledges the fragments that have arrived.
 const UNTIL_ACK: usize = 64;
@@ -38,7 +39,6 @@ pub(super) struct LongRequests {
     old: bool,
     /// The size of the receive buffer of the system, in bytes.
     receive_buffer: usize,
-    buffer: Vec<u8>,
 }
 
 /// What a datagram was.
@@ -76,7 +76,6 @@ impl LongRequests {
             next_copy: Time::ZERO,
             old: false,
             receive_buffer: socket.plain.receive_buffer(),
-            buffer: Vec::new(),
         }
     }
 
@@ -123,36 +122,39 @@ impl LongRequests {
         if now < self.next_copy {
             return Some(self.next_copy);
         }
-        while let Some(mut packet) = sender.poll(now) {
-            send_part(socket, self.cluster, &packet.part(), (NO_NODE, *to));
-        }
+        with_joiner(|buffer, joiner| {
+            while let Some(mut packet) = sender.poll(now) {
+                if let Ok(datagram) = packet.part().encode(buffer, self.cluster, NO_NODE, NO_NODE) {
+                    socket.send_joined(joiner, datagram, *to);
+                }
+            }
+            joiner.flush(|batch| socket.send_batch(batch, *to));
+        });
         sender.due()
     }
 
-    /// Handles a datagram from this address, and those that have arrived after it if it is a
-    /// fragment. Returns the last one of interest, and its source.
-    pub(super) fn receive(
+    /// If the client `got` a part of a transfer, handles the datagrams that have arrived after it,
+    /// and acknowledges them. Returns the last one of interest, and its source.
+    pub(super) fn drain(
         &mut self,
         now: Time,
         socket: &mut AnySocket,
-        datagram: &[u8],
-        from: SocketAddr,
+        unread: &mut Unread,
+        mut got: (Arrived, SocketAddr),
     ) -> (Arrived, SocketAddr) {
-        let mut got = (self.take(now, socket, datagram, from), from);
         if matches!(
             got.0,
             Arrived::PartOfAnswer(_) | Arrived::Ack(_) | Arrived::Surplus(_)
         ) {
-            let mut buffer = std::mem::take(&mut self.buffer);
-            buffer.resize(MAX_DATAGRAM + 1, 0);
             for _ in 0..UNTIL_ACK {
-                let Some((length, from, _)) = socket.plain.receive_now(&mut buffer) else {
+                let next = unread.next_or(|buffer| socket.plain.receive_batch_now(buffer));
+                let Some((datagram, from)) = next else {
                     break;
                 };
-                let Ok(Some(datagram)) = socket.open(&mut buffer, length, from) else {
+                let Ok(Some(datagram)) = socket.open(datagram, from) else {
                     continue;
                 };
-                match self.take(now, socket, datagram, from) {
+                match self.take(now, socket, &datagram, from) {
                     Arrived::Nothing | Arrived::LateAck(_) | Arrived::Surplus(_) => {}
                     next => got = (next, from),
                 }
@@ -160,7 +162,6 @@ impl LongRequests {
                     break;
                 }
             }
-            self.buffer = buffer;
         }
         if matches!(got.0, Arrived::Reply(..)) {
             self.next_copy = Time::ZERO;
@@ -174,7 +175,8 @@ impl LongRequests {
         self.reassembler.send_acks(send);
     }
 
-    fn take(
+    /// Handles one datagram. [`drain`](LongRequests::drain) must follow.
+    pub(super) fn take(
         &mut self,
         now: Time,
         socket: &mut AnySocket,
@@ -246,9 +248,9 @@ impl LongRequests {
     }
 }
 
-/// Sends a part of a long message. If the system refuses it, it counts as lost.
+/// Sends an ack or a handshake reply. If the system refuses it, it counts as lost.
 fn send_part(socket: &mut AnySocket, cluster: u64, part: &Part<'_>, (id, to): Source) {
-    with_buffer(MAX_DATAGRAM, |buffer| {
+    with_buffer(SAFE_DATAGRAM, |buffer| {
         if let Ok(datagram) = part.encode(buffer, cluster, NO_NODE, id) {
             let _ = socket.send(datagram, to);
         }
@@ -258,7 +260,7 @@ fn send_part(socket: &mut AnySocket, cluster: u64, part: &Part<'_>, (id, to): So
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::{MAX_LONG, Outcome, reply_content};
+    use crate::codec::{MAX_DATAGRAM, MAX_LONG, Outcome, reply_content};
     use crate::socket::{Datagrams, Socket};
 
     fn bind() -> Socket {
@@ -283,7 +285,7 @@ mod tests {
             let (length, from, _) = node.receive(&mut buffer, false).unwrap();
             let mut answer = |part: &Part<'_>| {
                 let datagram = part.encode(&mut reply, 1, NodeId(1), NO_NODE).unwrap();
-                long.receive(at(2), &mut socket, datagram, address);
+                long.take(at(2), &mut socket, datagram, address);
             };
             match codec::decode_part(&buffer[..length], 1).unwrap().unwrap().2 {
                 Part::Greeting { number, length } => {
@@ -341,7 +343,7 @@ mod tests {
                 let part = Part::Piece(fragment);
                 let datagram = part.encode(&mut buffer, 1, NodeId(id), NO_NODE).unwrap();
                 let from = node.udp.local_addr().unwrap();
-                let (got, _) = long.receive(Time::ZERO, &mut socket, datagram, from);
+                let got = long.take(Time::ZERO, &mut socket, datagram, from);
                 answered |= matches!(got, Arrived::Reply(..));
             }
         }

@@ -31,11 +31,12 @@ use super::servers::Servers;
 use super::socket::AnySocket;
 use super::system::ClientSystem;
 use super::timers::{Answered, Timers};
+use super::unread::Unread;
 use crate::authentication::Keys;
 use crate::codec::cluster_tag::{self, ClusterTag};
 use crate::codec::{
-    self, AnyAsk, ClientReply, ClientRequest, MAX_DATAGRAM, MAX_LONG, NO_NODE, Outcome,
-    SAFE_DATAGRAM, leader_query,
+    self, AnyAsk, ClientReply, ClientRequest, MAX_LONG, NO_NODE, Outcome, SAFE_DATAGRAM,
+    leader_query,
 };
 use crate::compat::old_nodes;
 use crate::round_trip::UNMEASURED;
@@ -78,7 +79,7 @@ pub(super) struct Requester {
     /// The request, if it is longer than a datagram.
     long_request: Option<Bytes>,
     long: LongRequests,
-    reply: Vec<u8>,
+    unread: Unread,
 }
 
 /// A request without a final answer.
@@ -134,7 +135,7 @@ impl Requester {
             long: LongRequests::new(config.cluster, config.max_datagram, &socket, random.u64(..)),
             socket,
             config,
-            reply: vec![0; MAX_DATAGRAM + 1],
+            unread: Unread::new(),
         }
     }
 
@@ -449,10 +450,12 @@ impl Requester {
         let fragments = self.long.send(now, &mut self.socket).unwrap_or(Time::NEVER);
         let due = search.due().min(until).min(fragments).min(queries);
         let wait = due.since(now).max(SHORTEST_WAIT);
-        let (length, address) = self.socket.receive(&mut self.reply, wait)?;
-        let datagram = self.socket.open(&mut self.reply, length, address).ok()??;
-        let now = self.socket.clock.now();
-        let (arrived, address) = self.long.receive(now, &mut self.socket, datagram, address);
+        let (socket, unread) = (&mut self.socket, &mut self.unread);
+        let (datagram, address) = unread.next_or(|buffer| socket.receive(buffer, wait))?;
+        let datagram = socket.open(datagram, address).ok()??;
+        let now = socket.clock.now();
+        let first = (self.long.take(now, socket, &datagram, address), address);
+        let (arrived, address) = self.long.drain(now, socket, unread, first);
         self.follow_answers(now, search, pending);
         match arrived {
             Arrived::Reply(from, mut reply) if reply.client == self.client => {

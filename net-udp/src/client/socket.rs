@@ -1,5 +1,6 @@
 //! The socket of a client or of a status query. One thread uses it, so it needs no lock.
 
+use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use biglock::Clock;
 use crate::authentication::{self, Keys, Refused, Tickets};
 use crate::codec::STATUS_DATAGRAM;
 use crate::random;
-use crate::socket::{ClientDatagrams, Socket, is_timeout};
+use crate::socket::batch::{Batch, Joiner};
+use crate::socket::{ClientDatagrams, ReceivedBatch, Socket, is_timeout};
 
 /// A socket that authenticates datagrams if there are keys.
 pub(crate) struct ClientSocket<S: ?Sized = Socket> {
@@ -53,8 +55,8 @@ impl ClientSocket {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(None),
             received => received?,
         };
-        let answer = self.open(buffer, length, from).ok().flatten();
-        Ok(answer.map(<[u8]>::to_vec))
+        let answer = self.open(&buffer[..length], from).ok().flatten();
+        Ok(answer.map(Cow::into_owned))
     }
 }
 
@@ -77,16 +79,12 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
         closed.flatten()
     }
 
-    /// Waits for a datagram. Returns its length and its source. The
-    /// [report of a closed port](Socket::report_closed_ports) also ends the wait.
-    pub(super) fn receive(
-        &mut self,
-        buffer: &mut [u8],
-        wait: Duration,
-    ) -> Option<(usize, SocketAddr)> {
-        let received = self.plain.receive_within(buffer, wait);
+    /// Waits for a batch. The [report of a closed port](Socket::report_closed_ports) also ends the
+    /// wait.
+    pub(super) fn receive(&mut self, buffer: &mut [u8], wait: Duration) -> Option<ReceivedBatch> {
+        let received = self.plain.receive_batch_within(buffer, wait);
         self.has_failed |= received.as_ref().is_err_and(|error| !is_timeout(error));
-        received.ok().map(|(length, from, _)| (length, from))
+        received.ok()
     }
 
     /// How many bytes of a datagram of this length can be used.
@@ -96,12 +94,41 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
 
     /// Sends a datagram. With keys, it may have to wait for a ticket of its receiver.
     pub(crate) fn send(&mut self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
+        self.seal(datagram, to, |socket, bytes| socket.send_bytes(bytes, to))
+    }
+
+    /// The same as a part of a batch. The last batch stays in the joiner.
+    pub(super) fn send_joined(&mut self, joiner: &mut Joiner<'_>, datagram: &[u8], to: SocketAddr) {
+        self.seal(datagram, to, |socket, bytes| {
+            joiner.push(bytes, |batch| socket.send_batch(batch, to));
+        });
+    }
+
+    /// Sends the datagrams together, or else singly. One that is still refused counts as lost.
+    pub(super) fn send_batch(&mut self, batch: Batch<'_>, to: SocketAddr) {
+        if batch.has_several() {
+            match self.plain.send_batch(batch, to, None) {
+                Ok(()) => return,
+                // The error may be the report of a closed port.
+                Err(error) => self.has_failed |= error.kind() != io::ErrorKind::Unsupported,
+            }
+        }
+        for datagram in batch.datagrams() {
+            let _ = self.send_bytes(datagram, to);
+        }
+    }
+
+    fn seal<R>(
+        &mut self,
+        datagram: &[u8],
+        to: SocketAddr,
+        send: impl FnOnce(&mut Self, &[u8]) -> R,
+    ) -> R {
         let Some(keys) = self.keys.clone() else {
-            return self.send_bytes(datagram, to);
+            return send(self, datagram);
         };
         let header = self.tickets.outgoing(self.clock.now(), to, datagram);
-        let send = |sealed: &[u8]| self.send_bytes(sealed, to);
-        authentication::seal(&keys, header, datagram, send)
+        authentication::seal(&keys, header, datagram, |sealed| send(self, sealed))
     }
 
     /// Passes these bytes to the system as they are.
@@ -117,22 +144,21 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
         }
     }
 
-    /// The content of a received datagram of this length. `None` if it only concerned tickets.
+    /// The content of a received datagram. `None` if it only concerned tickets.
     pub(crate) fn open<'b>(
         &mut self,
-        buffer: &'b mut [u8],
-        length: usize,
+        datagram: &'b [u8],
         from: SocketAddr,
-    ) -> Result<Option<&'b [u8]>, Refused> {
+    ) -> Result<Option<Cow<'b, [u8]>>, Refused> {
         let Some(keys) = self.keys.clone() else {
-            return Ok(Some(&buffer[..length]));
+            return Ok(Some(datagram.into()));
         };
-        let (header, content) = authentication::check(&keys, &buffer[..length])?;
+        let (header, content) = authentication::check(&keys, datagram)?;
         let admission = self
             .tickets
             .incoming(self.clock.now(), from, header, content);
         let answer = |sealed: &[u8]| self.send_bytes(sealed, from);
-        let content = admission.open(&keys, header, buffer, length, answer);
+        let content = admission.open(&keys, header, datagram, answer);
         for (datagram, to) in &admission.waiting {
             let _ = self.send(datagram, *to);
         }

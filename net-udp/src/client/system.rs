@@ -40,7 +40,7 @@ impl ClientSystem {
             let _ = SockRef::from(&socket.udp).set_recv_buffer_size(RECEIVE_BUFFER);
         }
         Ok(ClientSystem {
-            socket: Box::new(socket),
+            socket: Box::new(socket.with_offload(config.offload)),
             local,
             lookups: Box::new(Resolver::new(NodeAddress::resolve)),
             clock: Clock::monotonic(),

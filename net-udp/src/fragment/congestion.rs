@@ -12,7 +12,7 @@ use crate::round_trip::RoundTrip;
 
 /// The longest datagram between two processes of one machine, in bytes. Loopback carries 65,536
 /// bytes with headers, but the system needs twice the memory for datagrams that exceed half of it.
-pub(crate) const LOOPBACK_DATAGRAM: usize = 32_000;
+pub(super) const LOOPBACK_DATAGRAM: usize = 32_000;
 
 /// The length that every host accepts: 576 bytes with the headers of IPv4.
 const MIN_DATAGRAM: usize = 548;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use biglock::{NodeId, Time};
 use fastrand::Rng;
 
+use super::congestion::LOOPBACK_DATAGRAM;
 use super::*;
 use crate::codec::{
     BESIDE_FRAGMENT, Fragment, Invalid, MAX_CONTENT, MAX_LONG, Part, SAFE_DATAGRAM, decode_part,

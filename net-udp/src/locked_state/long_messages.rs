@@ -22,6 +22,7 @@ use crate::codec::{NO_NODE, Part, size_of};
 use crate::compat::old_nodes::OldNodes;
 use crate::fragment::{FragmentSender, Packet, SenderFactory};
 use crate::joined::Joined;
+use crate::socket::batch::FULL_BATCH;
 
 /// The waiting messages that are sent together: up to this many bytes, and this many windows. The
 /// link is idle for a round trip after a transfer, but its first message arrives with its last.
@@ -29,7 +30,7 @@ const TOGETHER: usize = 1 << 20;
 const WINDOWS_TOGETHER: usize = 8;
 
 /// The number of datagrams that are taken from a queue at once.
-const AT_ONCE: usize = 16;
+const AT_ONCE: usize = FULL_BATCH;
 
 /// A receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,5 @@
-//! What only Linux offers: the choice of the source address, and reports about sent datagrams.
+//! What only Linux offers: batches, the choice of the source address, and reports about sent
+//! datagrams.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -11,85 +12,110 @@ use nix::libc::{
 };
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::ControlMessageOwned::{
-    Ipv4PacketInfo, Ipv4RecvErr, Ipv6PacketInfo, Ipv6RecvErr,
+    Ipv4PacketInfo, Ipv4RecvErr, Ipv6PacketInfo, Ipv6RecvErr, UdpGroSegments,
 };
 use nix::sys::socket::{
     ControlMessage, MsgFlags, SockaddrStorage, recvmsg, sendmsg, setsockopt, sockopt,
 };
 use rustix::net::sockopt::{Ipv4PathMtuDiscovery, set_ip_mtu_discover};
+use smallvec::SmallVec;
 
-/// Shows that the system reports the address to which each datagram was sent. Replies leave from
-/// that address. Otherwise the system chooses one, and a firewall or a connected socket drops them.
-pub(super) struct ReplyAddresses(());
+use super::{Batch, ReceivedBatch, without_mapping};
 
-impl ReplyAddresses {
-    /// `None` if the system does not report the address.
-    pub(super) fn of(socket: &UdpSocket) -> Option<ReplyAddresses> {
-        let is_ipv6 = socket.local_addr().ok()?.is_ipv6();
-        let set = if is_ipv6 {
-            setsockopt(socket, sockopt::Ipv6RecvPacketInfo, &true)
-        } else {
-            setsockopt(socket, sockopt::Ipv4PacketInfo, &true)
-        };
-        set.ok().map(|()| ReplyAddresses(()))
+/// Room for the control messages of a received batch: the own address and the stride.
+#[repr(align(8))]
+struct Control([u8; 128]);
+
+/// Lets the system report the address to which each datagram was sent, and returns whether it does.
+/// Replies leave from that address. Otherwise the system chooses one, and a firewall or a connected
+/// socket drops them.
+pub(super) fn report_own_addresses(socket: &UdpSocket, is_ipv6: bool) -> bool {
+    if is_ipv6 {
+        setsockopt(socket, sockopt::Ipv6RecvPacketInfo, &true).is_ok()
+    } else {
+        setsockopt(socket, sockopt::Ipv4PacketInfo, &true).is_ok()
     }
+}
 
-    /// Receives a datagram, and the address to which it was sent.
-    pub(super) fn receive(
-        &self,
-        socket: &UdpSocket,
-        buffer: &mut [u8],
-        wait: bool,
-    ) -> io::Result<((usize, SocketAddr), Option<IpAddr>)> {
-        let mut control = cmsg_space!(in6_pktinfo);
-        let mut parts = [IoSliceMut::new(buffer)];
-        let flags = if wait {
-            MsgFlags::empty()
-        } else {
-            MsgFlags::MSG_DONTWAIT
-        };
-        let fd = socket.as_raw_fd();
-        let message = recvmsg::<SockaddrStorage>(fd, &mut parts, Some(&mut control), flags)?;
-        let from = message.address.as_ref().and_then(address);
-        let from = from.ok_or_else(|| io::Error::other("a datagram has no source address"))?;
-        let own = message.cmsgs()?.find_map(|information| match information {
-            Ipv4PacketInfo(info) => Some(IpAddr::from(info.ipi_spec_dst.s_addr.to_ne_bytes())),
-            Ipv6PacketInfo(info) => Some(IpAddr::from(info.ipi6_addr.s6_addr)),
-            _ => None,
-        });
-        Ok(((message.bytes, from), own.filter(|own| !own.is_multicast())))
+/// Lets the system join received datagrams. Returns whether it does, and also splits batches.
+pub(super) fn enable_offload(socket: &UdpSocket) -> bool {
+    // The first call changes nothing. A kernel that refuses it would send a batch as one datagram.
+    setsockopt(socket, sockopt::UdpGsoSegment, &0).is_ok()
+        && setsockopt(socket, sockopt::UdpGroSegment, &true).is_ok()
+}
+
+/// Receives a batch, with what the two functions above have asked for.
+pub(super) fn receive(
+    socket: &UdpSocket,
+    buffer: &mut [u8],
+    wait: bool,
+) -> io::Result<ReceivedBatch> {
+    let (mut control, mut parts) = (Control([0; _]), [IoSliceMut::new(buffer)]);
+    let flags = if wait {
+        MsgFlags::empty()
+    } else {
+        MsgFlags::MSG_DONTWAIT
+    };
+    let fd = socket.as_raw_fd();
+    let message = recvmsg::<SockaddrStorage>(fd, &mut parts, Some(&mut control.0), flags)?;
+    let from = message.address.as_ref().and_then(address);
+    let from = from.ok_or_else(|| io::Error::other("a datagram has no source address"))?;
+    let (mut own, mut stride) = (None::<IpAddr>, message.bytes);
+    for information in message.cmsgs()? {
+        match information {
+            Ipv4PacketInfo(info) => own = Some(info.ipi_spec_dst.s_addr.to_ne_bytes().into()),
+            Ipv6PacketInfo(info) => own = Some(info.ipi6_addr.s6_addr.into()),
+            UdpGroSegments(length) => stride = length as usize,
+            _ => {}
+        }
     }
+    let own = own.filter(|own| !own.is_multicast());
+    Ok(((message.bytes, without_mapping(from), own), stride))
+}
 
-    /// Sends from the address `own`. Returns false, and sends nothing, if the machine does not have
-    /// it any more.
-    pub(super) fn send(
-        &self,
-        socket: &UdpSocket,
-        bytes: &[u8],
-        to: SocketAddr,
-        own: IpAddr,
-    ) -> bool {
-        let (fd, parts) = (socket.as_raw_fd(), [IoSlice::new(bytes)]);
-        let to = SockaddrStorage::from(to);
-        let send = |information: ControlMessage<'_>| {
-            sendmsg(fd, &parts, &[information], MsgFlags::empty(), Some(&to)).is_ok()
-        };
-        match own {
-            IpAddr::V4(own) => send(ControlMessage::Ipv4PacketInfo(&in_pktinfo {
+/// Sends a batch from the address `own`.
+///
+/// Linux refuses several datagrams with `EIO` or `EINVAL` if the driver or IPsec cannot take them,
+/// and with `EINVAL` or `EMSGSIZE` if they exceed the MTU. That depends on the route, which can
+/// change, and costs one call. So no refusal is remembered.
+pub(super) fn send(
+    socket: &UdpSocket,
+    batch: Batch<'_>,
+    to: SocketAddr,
+    own: Option<IpAddr>,
+) -> io::Result<()> {
+    let (v4, v6);
+    let stride = batch.stride as u16;
+    let mut control = SmallVec::<[_; 2]>::new();
+    if batch.has_several() {
+        control.push(ControlMessage::UdpGsoSegments(&stride));
+    }
+    match own {
+        Some(IpAddr::V4(own)) => {
+            v4 = in_pktinfo {
                 ipi_ifindex: 0,
                 ipi_spec_dst: in_addr {
                     s_addr: u32::from(own).to_be(),
                 },
                 ipi_addr: in_addr { s_addr: 0 },
-            })),
-            IpAddr::V6(own) => send(ControlMessage::Ipv6PacketInfo(&in6_pktinfo {
+            };
+            control.push(ControlMessage::Ipv4PacketInfo(&v4));
+        }
+        Some(IpAddr::V6(own)) => {
+            v6 = in6_pktinfo {
                 ipi6_addr: in6_addr {
                     s6_addr: own.octets(),
                 },
                 ipi6_ifindex: 0,
-            })),
+            };
+            control.push(ControlMessage::Ipv6PacketInfo(&v6));
         }
+        None => {}
     }
+    let (fd, parts) = (socket.as_raw_fd(), [IoSlice::new(batch.bytes)]);
+    let to = SockaddrStorage::from(to);
+    sendmsg(fd, &parts, &control, MsgFlags::empty(), Some(&to))?;
+    Ok(())
 }
 
 fn address(from: &SockaddrStorage) -> Option<SocketAddr> {

@@ -1,29 +1,31 @@
 //! Other systems than Linux choose the source address of a reply. They report nothing about the
-//! datagrams of a socket that is not connected.
+//! datagrams of a socket that is not connected, and pass one datagram in each call.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-pub(super) enum ReplyAddresses {}
+use super::{Batch, ReceivedBatch};
 
-impl ReplyAddresses {
-    pub(super) fn of(_: &UdpSocket) -> Option<ReplyAddresses> {
-        None
-    }
+pub(super) fn report_own_addresses(_: &UdpSocket, _: bool) -> bool {
+    false
+}
 
-    pub(super) fn receive(
-        &self,
-        _: &UdpSocket,
-        _: &mut [u8],
-        _: bool,
-    ) -> io::Result<((usize, SocketAddr), Option<IpAddr>)> {
-        match *self {}
-    }
+pub(super) fn enable_offload(_: &UdpSocket) -> bool {
+    false
+}
 
-    pub(super) fn send(&self, _: &UdpSocket, _: &[u8], _: SocketAddr, _: IpAddr) -> bool {
-        match *self {}
-    }
+pub(super) fn receive(_: &UdpSocket, _: &mut [u8], _: bool) -> io::Result<ReceivedBatch> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub(super) fn send(
+    _: &UdpSocket,
+    _: Batch<'_>,
+    _: SocketAddr,
+    _: Option<IpAddr>,
+) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 pub(super) fn report_errors(_: &UdpSocket, _: bool) {}

@@ -66,3 +66,38 @@ fn a_socket_gets_the_first_preferred_port_that_is_free() {
     let without_choice = Socket::bind_preferring(any, [taken].into_iter()).unwrap();
     assert_ne!(port(&without_choice), taken);
 }
+
+/// A receiver without the offload is like one of an earlier release.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_batch_arrives_as_its_datagrams_from_the_address_that_was_asked() {
+    let mut ways = vec![
+        ("127.0.0.1:0", "127.0.0.1", "127.0.0.1:0"),
+        ("0.0.0.0:0", "127.0.0.2", "0.0.0.0:0"),
+    ];
+    if UdpSocket::bind("[::1]:0").is_ok() {
+        ways.extend(["127.0.0.2", "::1"].map(|asked| ("[::]:0", asked, "[::]:0")));
+    }
+    let stride = 1200;
+    let bytes = &Vec::from_iter((1..batch::FULL_BATCH * stride).map(|at| (at % 251) as u8));
+    let (batch, buffer) = (Batch { bytes, stride }, &mut vec![0; BATCH_BUFFER]);
+    for (listen, asked, client) in ways {
+        for joins in [true, false] {
+            let server = bind(listen).with_offload(true);
+            if !server.has_offload {
+                return println!("skipped: this kernel has no offload for UDP");
+            }
+            let client = bind(client).with_offload(joins);
+            let asked = SocketAddr::new(asked.parse().unwrap(), port(&server));
+            client.send(b"question", asked, None).unwrap();
+            let ((_, to, own), _) = server.receive_batch(buffer, false).unwrap();
+            server.send_batch(batch, to, own).unwrap();
+            for expected in bytes.chunks(if joins { bytes.len() } else { stride }) {
+                let ((length, from, _), each) = client.receive_batch(buffer, false).unwrap();
+                assert_eq!((from, each), (asked, stride.min(length)), "{listen}");
+                assert!(buffer[..length] == *expected, "{listen}");
+            }
+            assert_eq!(client.send_batch(batch, asked, None).is_ok(), joins);
+        }
+    }
+}

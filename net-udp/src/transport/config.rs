@@ -52,6 +52,11 @@ pub struct UdpConfig {
     /// As long as the cluster has a member of release 0.1.0, this also limits the length of a
     /// command, so use the same value on all nodes.
     pub max_datagram: usize,
+    /// Whether the node passes many datagrams in one system call, on Linux (`UDP_SEGMENT` and
+    /// `UDP_GRO`). If the system refuses such a batch, its datagrams leave singly. Turn it off if a
+    /// network driver drops batches silently: then only long messages are slow or time out.
+    /// Default: true.
+    pub offload: bool,
     /// The shared keys of the cluster. With them, the node accepts only authenticated datagrams,
     /// and reads the key file again every 10 seconds. All nodes and clients need them. Default:
     /// `None`.
@@ -91,6 +96,7 @@ impl UdpConfig {
             peers: BTreeMap::new(),
             hosts: BTreeMap::new(),
             max_datagram: SAFE_DATAGRAM,
+            offload: true,
             keys: None,
             check_processes: true,
             probe_port: 0,
@@ -115,7 +121,7 @@ impl UdpConfig {
             "cannot listen on {listen}: check that no other process uses this address, \
              and that it belongs to this machine"
         )))?;
-        let mut socket = socket.with_reply_addresses();
+        let mut socket = socket.with_reply_addresses().with_offload(self.offload);
         if self.check_processes && !listen.ip().is_loopback() {
             let port = self.probe_port;
             socket.probe_port = match ProbePort::open(listen, port) {

@@ -8,7 +8,7 @@ mod wrong_keys;
 
 use std::io;
 use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, Interrupted};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,15 +22,16 @@ use crate::link::Link;
 use crate::locked_state::long_messages::To;
 use crate::locked_state::{TransportState, WaiterKind};
 use crate::server::{Reader, Server};
-use crate::socket::{Received, is_timeout};
+use crate::socket::batch::{BATCH_BUFFER, Batch};
+use crate::socket::{ReceivedBatch, is_timeout};
 use wrong_keys::{Mismatch, WrongKeys};
 
 /// The maximum memory for incomplete messages of nodes, and for those of clients, in bytes.
 const MAX_INCOMPLETE: usize = 64 << 20;
 
-/// The maximum number of datagrams that are processed before the clients' commands are proposed
+/// After this many datagrams, and the rest of their batch, the clients' commands are proposed
 /// together.
-const MAX_BATCH: usize = 64;
+const MAX_DRAINED: usize = 64;
 
 /// Datagrams that follow each other within this time make the receiver spin for the next one for a
 /// moment before it sleeps.
@@ -77,9 +78,7 @@ impl Receiver {
             server: Server::new(link.clone(), inbox.clone(), reader),
             link,
             inbox,
-            // One byte more than the longest datagram, because the system silently truncates a
-            // datagram that does not fit.
-            buffer: vec![0; MAX_DATAGRAM + 1],
+            buffer: vec![0; BATCH_BUFFER],
             entries: Vec::new(),
             bytes: 0,
             from_nodes: Reassembler::new(MAX_INCOMPLETE, random as u32),
@@ -94,7 +93,7 @@ impl Receiver {
     }
 
     /// Waits for datagrams, and processes them. Returns false when the transport stops. It checks
-    /// that after each datagram and each timeout, so every wake-up after a stop ends the thread.
+    /// that after each batch and each timeout, so every wake-up after a stop ends the thread.
     pub fn turn(&mut self, outside: &mut Outside) -> bool {
         let mut buffer = std::mem::take(&mut self.buffer);
         let begin = self.link.now();
@@ -104,13 +103,13 @@ impl Receiver {
         let received = self
             .link
             .socket()
-            .and_then(|socket| socket.receive(&mut buffer, self.soon));
+            .and_then(|socket| socket.receive_batch(&mut buffer, self.soon));
         self.soon = self.link.now().since(begin) < SOON;
         let result = match received {
             Ok(first) => {
                 self.failures = 0;
                 self.expects_more = false;
-                let mut result = self.admit(outside, &mut buffer, first);
+                let mut result = self.admit_batch(outside, &buffer, first).map(drop);
                 // The first message does not wait for a check for more datagrams.
                 self.deliver_entries(outside);
                 if self.expects_more {
@@ -177,38 +176,60 @@ impl Receiver {
     /// message. So do messages with log entries, and their reply.
     #[inline(never)]
     fn drain(&mut self, outside: &mut Outside, buffer: &mut [u8]) -> Result<(), Stopping> {
-        for _ in 0..MAX_BATCH {
+        let mut count = 0;
+        while count < MAX_DRAINED {
             let socket = self.link.socket().ok();
-            let Some(next) = socket.and_then(|socket| socket.receive_now(buffer)) else {
+            let Some(next) = socket.and_then(|socket| socket.receive_batch_now(buffer)) else {
                 break;
             };
-            self.admit(outside, buffer, next)?;
+            count += self.admit_batch(outside, buffer, next)?;
+        }
+        Ok(())
+    }
+
+    /// Processes all datagrams of a batch, which may be of any kind. Returns their number.
+    fn admit_batch(
+        &mut self,
+        outside: &mut Outside,
+        buffer: &[u8],
+        ((length, from, own), stride): ReceivedBatch,
+    ) -> Result<usize, Stopping> {
+        let (bytes, mut count) = (&buffer[..length], 0);
+        for datagram in (Batch { bytes, stride }).datagrams() {
+            if count == 0 || self.link.keys.is_some() {
+                self.admit(outside, datagram, from, own)?;
+            } else {
+                // The section for the first one has recorded the addresses of all.
+                self.take(outside, datagram, from);
+            }
             if self.bytes > MAX_DATAGRAM {
                 self.deliver_entries(outside);
             }
+            count += 1;
         }
-        Ok(())
+        Ok(count)
     }
 
     /// Processes one datagram.
     fn admit(
         &mut self,
         outside: &mut Outside,
-        buffer: &mut [u8],
-        (length, from, own): Received,
+        datagram: &[u8],
+        from: SocketAddr,
+        own: Option<IpAddr>,
     ) -> Result<(), Stopping> {
         if self.link.keys.is_none()
-            && let Some(mut messages) = codec::decode_messages(&buffer[..length], self.link.cluster)
+            && let Some(mut messages) = codec::decode_messages(datagram, self.link.cluster)
             && let Ok(first) = self.first_message((messages.from, messages.to), &mut messages)
         {
             // Most datagrams need no other section of the transport.
             self.record_source(outside, (first.from, from), own)?;
-            self.bytes += length;
+            self.bytes += datagram.len();
             let handled = self.deliver(outside, first, messages);
             handled.unwrap_or_else(|why| self.count_invalid(why, from));
             return Ok(());
         }
-        self.authenticate(outside, buffer, (length, from, own))
+        self.authenticate(outside, datagram, from, own)
     }
 
     /// Authenticates a datagram if there are keys, and processes it.
@@ -216,13 +237,14 @@ impl Receiver {
     fn authenticate(
         &mut self,
         outside: &mut Outside,
-        buffer: &mut [u8],
-        (length, from, own): Received,
+        datagram: &[u8],
+        from: SocketAddr,
+        own: Option<IpAddr>,
     ) -> Result<(), Stopping> {
         let (link, keys) = (&*self.link, self.link.keys.as_ref());
-        let sealed = keys.map(|keys| authentication::check(keys, &buffer[..length]));
+        let sealed = keys.map(|keys| authentication::check(keys, datagram));
         let authentic = sealed.and_then(Result::ok);
-        let mismatch = Mismatch::of(&buffer[..length], keys.is_some());
+        let mismatch = Mismatch::of(datagram, keys.is_some());
         let mismatch = mismatch.filter(|_| authentic.is_none());
         let (admission, is_node) = link.enter(outside, "admit a datagram", |state| {
             if state.stopping {
@@ -243,11 +265,11 @@ impl Receiver {
             mismatch.warn(link.id, from);
         }
         let content = match (keys, admission) {
-            (None, _) => Ok(Some(&buffer[..length])),
+            (None, _) => Ok(Some(datagram.into())),
             (Some(_), None) => Err(Refused::Unauthenticated),
             (Some(keys), Some((header, admission))) => {
                 let answer = |sealed: &[u8]| link.socket()?.send(sealed, from, own);
-                let content = admission.open(keys, header, buffer, length, answer);
+                let content = admission.open(keys, header, datagram, answer);
                 for (datagram, to) in &admission.waiting {
                     let _ = link.send(outside, datagram, *to);
                 }
@@ -255,7 +277,7 @@ impl Receiver {
             }
         };
         match content {
-            Ok(Some(datagram)) => self.take(outside, datagram, from),
+            Ok(Some(content)) => self.take(outside, &content, from),
             Ok(None) => {}
             Err(why) => {
                 link.counts.refused(why).add(1);

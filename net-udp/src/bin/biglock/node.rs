@@ -65,6 +65,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     udp.peers = settings.peers.clone();
     udp.hosts = settings.hosts.clone();
     udp.max_datagram = settings.max_datagram.unwrap_or(udp.max_datagram);
+    udp.offload = settings.offload.unwrap_or(udp.offload);
     udp.probe_port = settings.probe_port.unwrap_or(udp.probe_port);
     udp.check_processes = settings.check_processes.unwrap_or(udp.check_processes);
     udp.keys = settings.keys.clone();

@@ -8,9 +8,11 @@ use biglock::raft::{Body, HeartbeatRound, Position};
 use biglock::{Clock, Entry, Payload, Receive, Term, Transport};
 
 use super::*;
+use crate::authentication::Tickets;
+use crate::fragment::Packet;
 use crate::link::system::OperatingSystem;
-use crate::socket::Datagrams;
-use crate::{UdpConfig, UdpTransport};
+use crate::socket::{Datagrams, Received};
+use crate::{Keys, UdpConfig, UdpTransport};
 
 const CLUSTER: u64 = 1;
 
@@ -28,17 +30,40 @@ struct Fake(Mutex<Records>);
 #[derive(Default)]
 struct Records {
     arrived: VecDeque<Vec<u8>>,
+    /// The length of the datagrams in each of these, if the system has joined them.
+    stride: Option<usize>,
     failed_reads: usize,
     /// The number of messages in each section of the node.
     sections: Vec<usize>,
     /// The destination and the source of each datagram.
     sent: Vec<(SocketAddr, Option<IpAddr>)>,
+    contents: Vec<Vec<u8>>,
+    refuses_batches: bool,
+    batches: usize,
 }
 
 impl Datagrams for Fake {
-    fn send(&self, _: &[u8], to: SocketAddr, own: Option<IpAddr>) -> io::Result<()> {
-        self.0.lock().unwrap().sent.push((to, own));
+    fn send(&self, bytes: &[u8], to: SocketAddr, own: Option<IpAddr>) -> io::Result<()> {
+        let mut records = self.0.lock().unwrap();
+        records.sent.push((to, own));
+        records.contents.push(bytes.into());
         Ok(())
+    }
+
+    fn send_batch(&self, batch: Batch<'_>, to: SocketAddr, own: Option<IpAddr>) -> io::Result<()> {
+        self.0.lock().unwrap().batches += 1;
+        if self.0.lock().unwrap().refuses_batches {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
+        batch.datagrams().try_for_each(|it| self.send(it, to, own))
+    }
+
+    fn receive_batch(&self, buffer: &mut [u8], soon: bool) -> io::Result<ReceivedBatch> {
+        let received = Datagrams::receive(self, buffer, soon)?;
+        Ok((
+            received,
+            self.0.lock().unwrap().stride.unwrap_or(received.0),
+        ))
     }
 
     fn receive(&self, buffer: &mut [u8], _: bool) -> io::Result<Received> {
@@ -72,9 +97,17 @@ impl Receive for Fake {
 
 /// Node 1, which listens on all addresses and knows no other node.
 fn start(datagrams: Vec<Vec<u8>>) -> (Arc<Fake>, UdpTransport, Receiver) {
+    start_with_keys(datagrams, None)
+}
+
+fn start_with_keys(
+    datagrams: Vec<Vec<u8>>,
+    keys: Option<Keys>,
+) -> (Arc<Fake>, UdpTransport, Receiver) {
     let fake = Arc::new(Fake::default());
     fake.0.lock().unwrap().arrived = datagrams.into();
-    let config = UdpConfig::new(NodeId(1), CLUSTER, ([0, 0, 0, 0], 1).into());
+    let mut config = UdpConfig::new(NodeId(1), CLUSTER, ([0, 0, 0, 0], 1).into());
+    config.keys = keys;
     let system = Arc::new(OperatingSystem);
     let transport = UdpTransport::over(config, fake.clone(), system, Clock::manual()).unwrap();
     let threads = transport.threads(&mut Outside::caller(), Inbox::new(fake.clone()));
@@ -160,5 +193,121 @@ fn only_a_valid_message_gives_the_addresses_of_the_reply() {
         transport.send(&Outside::caller(), &[message(1, 2, Body::TimeoutNow)]);
         let expected = (length == valid.len()).then_some((peer(), Some(OWN)));
         assert_eq!(fake.0.lock().unwrap().sent, Vec::from_iter(expected));
+    }
+}
+
+/// Node 1 and its peer, which has a ticket if there are keys.
+struct Pair {
+    fake: Arc<Fake>,
+    receiver: Receiver,
+    keys: Option<Keys>,
+    tickets: Tickets,
+    _transport: UdpTransport,
+}
+
+impl Pair {
+    fn new(has_keys: bool) -> Pair {
+        let keys = has_keys.then(|| Keys::new(["0123456789abcdef0123456789abcdef"]).unwrap());
+        let (fake, _transport, receiver) = start_with_keys(Vec::new(), keys.clone());
+        let tickets = Tickets::new(2);
+        let mut pair = Pair {
+            fake,
+            receiver,
+            keys,
+            tickets,
+            _transport,
+        };
+        for _ in 0..2 {
+            pair.turn_with(&[Vec::new()]);
+            pair.take_sent();
+        }
+        pair
+    }
+
+    /// One turn, in which these datagrams of the peer arrive as one batch.
+    fn turn_with(&mut self, datagrams: &[Vec<u8>]) {
+        let mut datagrams = datagrams.to_vec();
+        if let Some(keys) = &self.keys {
+            for datagram in &mut datagrams {
+                let header = self.tickets.outgoing(Time::ZERO, (OWN, 1).into(), datagram);
+                *datagram = authentication::seal(keys, header, datagram, <[u8]>::to_vec);
+            }
+        }
+        let mut records = self.fake.0.lock().unwrap();
+        records.stride = Some(datagrams[0].len());
+        records.arrived.push_back(datagrams.concat());
+        drop(records);
+        assert!(self.receiver.turn(&mut Outside::caller()));
+    }
+
+    /// The content of the datagrams for the peer.
+    fn take_sent(&mut self) -> Vec<Vec<u8>> {
+        let mut records = self.fake.0.lock().unwrap();
+        assert!(records.sent.iter().all(|way| *way == (peer(), Some(OWN))));
+        let mut sent = std::mem::take(&mut records.contents);
+        if let Some(keys) = &self.keys {
+            for datagram in &mut sent {
+                let (header, content) = authentication::check(keys, datagram).unwrap();
+                let admission = self
+                    .tickets
+                    .incoming(Time::ZERO, (OWN, 1).into(), header, content);
+                assert!(!admission.refused);
+                *datagram = content.into();
+            }
+        }
+        sent
+    }
+}
+
+fn encoded(part: &Part<'_>, from: u64, to: u64) -> Vec<u8> {
+    let buffer = &mut [0; 1200];
+    let encoded = part.encode(buffer, CLUSTER, NodeId(from), NodeId(to));
+    encoded.unwrap().into()
+}
+
+/// With keys, the receiver lengthens a handshake, which must not overwrite the next datagram.
+#[test]
+fn one_turn_handles_all_datagrams_of_a_batch() {
+    let (number, length) = (1, codec::STATUS_DATAGRAM as u32);
+    let handshake = encoded(&Part::Greeting { number, length }, 2, 1);
+    let short = datagram(Body::TimeoutNow);
+    // Each with its count, and the messages and replies that they cause.
+    let kinds = [
+        (short.clone(), 2 * MAX_DRAINED, (2 * MAX_DRAINED, 0)),
+        (entry_after(5, 5), 3, (3, 0)),
+        (handshake, 3, (0, 3)),
+        (vec![0xff; 100], 3, (0, 0)),
+    ];
+    for (first, count, (messages, replies)) in kinds {
+        for has_keys in [false, true] {
+            let (mut pair, mut batch) = (Pair::new(has_keys), vec![first.clone(); count]);
+            batch.push(short.clone());
+            pair.turn_with(&batch);
+            let delivered = pair.fake.0.lock().unwrap().sections.iter().sum();
+            assert_eq!((delivered, pair.take_sent().len()), (messages + 1, replies));
+        }
+    }
+}
+
+#[test]
+fn the_same_datagrams_leave_whether_or_not_batches_are_refused() {
+    let fragment = |index| {
+        Packet::Fragment(Fragment {
+            transfer: 1,
+            number: index + 1,
+            total: 100_000,
+            size: 1000,
+            index,
+            bytes: bytes::Bytes::from(vec![index as u8; 1000]).into(),
+        })
+    };
+    let expected = Vec::from_iter((0..100).map(|index| encoded(&fragment(index).part(), 1, 2)));
+    for (has_keys, refuses) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut pair = Pair::new(has_keys);
+        pair.fake.0.lock().unwrap().refuses_batches = refuses;
+        let packets = (0..100).map(|index| (To::Node(NodeId(2)), peer(), fragment(index)));
+        (pair.receiver.link).send_packets(&mut Outside::caller(), packets.collect(), 0);
+        assert!(pair.take_sent() == expected, "{has_keys}, {refuses}");
+        assert_eq!(pair.fake.0.lock().unwrap().batches, 2);
     }
 }

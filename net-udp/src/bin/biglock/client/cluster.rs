@@ -34,6 +34,10 @@ pub struct Cluster {
     /// The longest datagram to send, in bytes; longer commands are sent in fragments
     #[arg(long, value_name = "BYTES", default_value_t = 1200, global = true)]
     max_datagram: usize,
+    /// Whether to pass many datagrams in one system call, as for `biglock node --offload`
+    /// [default: true]
+    #[arg(long, value_name = "BOOL", global = true)]
+    offload: Option<bool>,
     /// The file with the keys of the cluster, as for `biglock node --key-file`
     #[arg(long, value_name = "FILE", global = true)]
     key_file: Option<PathBuf>,
@@ -92,6 +96,7 @@ impl Cluster {
         config.timeout = self.timeout();
         config.patience = config.patience.max(config.timeout * 2);
         config.max_datagram = self.max_datagram;
+        config.offload = self.offload.unwrap_or(config.offload);
         config.keys = self.keys()?;
         // The highest limit, whatever the length of datagrams is.
         config.max_command_bytes = Some(16 << 20);

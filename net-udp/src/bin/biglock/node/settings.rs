@@ -42,6 +42,8 @@ pub struct Settings {
     pub own_entry: Option<NodeAddress>,
     /// The longest datagram to send, in bytes.
     pub max_datagram: Option<usize>,
+    /// Whether datagrams pass the system in batches.
+    pub offload: Option<bool>,
     /// The TCP port for probes, and whether there are any.
     pub probe_port: Option<u16>,
     pub check_processes: Option<bool>,
@@ -195,6 +197,7 @@ impl NodeOptions {
             hosts,
             own_entry,
             max_datagram: self.max_datagram,
+            offload: self.offload,
             probe_port: self.probe_port,
             check_processes: self.check_processes,
             keys: self.key_file.as_ref().map(Keys::read).transpose()?,

@@ -76,6 +76,10 @@ pub struct NodeOptions {
     /// fragments [default: 1200, which no network fragments]
     #[arg(long, value_name = "BYTES")]
     pub max_datagram: Option<usize>,
+    /// Whether to pass many datagrams in one system call, on Linux. Turn it off if a network driver
+    /// drops such batches, so that only long messages are slow or time out [default: true]
+    #[arg(long, value_name = "BOOL")]
+    pub offload: Option<bool>,
     /// The TCP port by which other machines find out at once that this process has ended. It
     /// carries no data. Set it to pass a firewall [default: any free port]
     #[arg(long, value_name = "PORT")]
@@ -117,6 +121,7 @@ impl NodeOptions {
             peers: self.peers.or(other.peers),
             join: self.join || other.join,
             max_datagram: self.max_datagram.or(other.max_datagram),
+            offload: self.offload.or(other.offload),
             probe_port: self.probe_port.or(other.probe_port),
             check_processes: self.check_processes.or(other.check_processes),
             key_file: self.key_file.or(other.key_file),

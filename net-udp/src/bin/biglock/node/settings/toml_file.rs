@@ -98,6 +98,7 @@ fn options(mut keys: Keys<'_>) -> anyhow::Result<(NodeOptions, ElectionOptions)>
         peers: keys.take_peers()?,
         join: keys.take("join", "join = true")?.unwrap_or(false),
         max_datagram: keys.take("max-datagram", "max-datagram = 1200")?,
+        offload: keys.take("offload", "offload = false")?,
         probe_port: keys.take("probe-port", "probe-port = 7001")?,
         check_processes: keys.take("check-processes", "check-processes = false")?,
         key_file: keys.take_path("key-file", "key-file = \"/etc/biglock/keys\"")?,

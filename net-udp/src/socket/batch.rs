@@ -1,0 +1,170 @@
+//! Joins datagrams for one system call, and splits those that the system has joined. Plain values
+//! without a socket. On the wire, each datagram is a packet of its own.
+
+use crate::codec::SAFE_DATAGRAM;
+
+/// A buffer of this length holds every batch and datagram. The system would silently cut them to
+/// fit a shorter one.
+pub(crate) const BATCH_BUFFER: usize = 1 << 16;
+
+/// The limits of a batch to send. Linux permits 64 KiB with the headers of one packet.
+const MAX_BYTES: usize = 65_000;
+const MAX_DATAGRAMS: usize = 64;
+
+/// The number of datagrams of the default length that fill a batch.
+pub(crate) const FULL_BATCH: usize = MAX_BYTES / SAFE_DATAGRAM;
+
+/// Longer datagrams leave singly. They exceed a jumbo frame, so only loopback would accept a batch.
+const LONGEST_JOINED: usize = 9000;
+
+/// One or more datagrams between the same two addresses, without gaps.
+#[derive(Clone, Copy, Debug)]
+pub struct Batch<'a> {
+    pub(crate) bytes: &'a [u8],
+    /// The length of each datagram. The last one may be shorter.
+    pub(crate) stride: usize,
+}
+
+impl<'a> Batch<'a> {
+    pub(crate) fn single(bytes: &'a [u8]) -> Batch<'a> {
+        let stride = bytes.len();
+        Batch { bytes, stride }
+    }
+
+    pub(crate) fn has_several(self) -> bool {
+        (1..self.bytes.len()).contains(&self.stride)
+    }
+
+    /// The first datagram, which may be empty, and the others.
+    pub(crate) fn split_first(self) -> (&'a [u8], Option<Batch<'a>>) {
+        if !self.has_several() {
+            return (self.bytes, None);
+        }
+        let (first, bytes) = self.bytes.split_at(self.stride);
+        (first, Some(Batch { bytes, ..self }))
+    }
+
+    pub(crate) fn datagrams(self) -> impl Iterator<Item = &'a [u8]> {
+        let next = |(_, rest): &(_, Option<Batch<'a>>)| rest.map(Batch::split_first);
+        std::iter::successors(Some(self.split_first()), next).map(|(datagram, _)| datagram)
+    }
+
+    fn can_append(self, datagram: &[u8]) -> bool {
+        (1..=self.stride).contains(&datagram.len())
+            && self.bytes.len().is_multiple_of(self.stride)
+            && self.bytes.len() + datagram.len() <= MAX_BYTES.min(MAX_DATAGRAMS * self.stride)
+    }
+}
+
+/// Joins the datagrams for one receiver in their order. End with [`flush`](Joiner::flush).
+pub(crate) struct Joiner<'a> {
+    buffer: &'a mut [u8],
+    filled: usize,
+    stride: usize,
+}
+
+impl Joiner<'_> {
+    /// The buffer has [`BATCH_BUFFER`] bytes.
+    pub(crate) fn new(buffer: &mut [u8]) -> Joiner<'_> {
+        Joiner {
+            buffer,
+            filled: 0,
+            stride: 0,
+        }
+    }
+
+    /// Adds a datagram. `send` gets the batches that cannot grow any more.
+    pub(crate) fn push(&mut self, datagram: &[u8], mut send: impl FnMut(Batch<'_>)) {
+        if !self.batch().can_append(datagram) {
+            self.flush(&mut send);
+            if datagram.is_empty() || datagram.len() > LONGEST_JOINED {
+                return send(Batch::single(datagram));
+            }
+            self.stride = datagram.len();
+        }
+        self.buffer[self.filled..][..datagram.len()].copy_from_slice(datagram);
+        self.filled += datagram.len();
+    }
+
+    /// Passes the remaining datagrams to `send`, if there are any.
+    pub(crate) fn flush(&mut self, send: impl FnOnce(Batch<'_>)) {
+        if self.filled > 0 {
+            send(self.batch());
+        }
+        (self.filled, self.stride) = (0, 0);
+    }
+
+    fn batch(&self) -> Batch<'_> {
+        let (bytes, stride) = (&self.buffer[..self.filled], self.stride);
+        Batch { bytes, stride }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fastrand::Rng;
+
+    use super::*;
+
+    fn random_bytes(random: &mut Rng, length: usize) -> Vec<u8> {
+        let mut bytes = vec![0; length];
+        random.fill(&mut bytes);
+        bytes
+    }
+
+    /// The datagrams of each batch.
+    fn join_and_split(datagrams: &[Vec<u8>]) -> Vec<Vec<Vec<u8>>> {
+        let (mut buffer, mut batches) = (vec![0; BATCH_BUFFER], Vec::new());
+        let mut send = |it: Batch<'_>| batches.push(it.datagrams().map(Vec::from).collect());
+        let mut joiner = Joiner::new(&mut buffer);
+        datagrams.iter().for_each(|it| joiner.push(it, &mut send));
+        joiner.flush(send);
+        batches
+    }
+
+    #[test]
+    fn joining_keeps_the_datagrams_and_the_limits_of_the_system() {
+        for seed in 0..300 {
+            let (mut random, mut datagrams) = (Rng::with_seed(seed), Vec::new());
+            for _ in 0..random.usize(..8) {
+                let lengths = [0, 1, 600, 1200, 9000, 9001, random.usize(..=65_507)];
+                let length = random.choice(lengths).unwrap();
+                let most = if length <= 1200 { 150 } else { 10 };
+                let counts = [1, 2, random.usize(..most)];
+                for _ in 0..random.choice(counts).unwrap() {
+                    datagrams.push(random_bytes(&mut random, length));
+                }
+            }
+            let batches = join_and_split(&datagrams);
+            assert!(batches.concat() == datagrams, "seed {seed}");
+            for batch in batches.iter().filter(|batch| batch.len() > 1) {
+                assert!(batch.len() <= MAX_DATAGRAMS, "seed {seed}");
+                assert!(batch.concat().len() <= MAX_BYTES, "seed {seed}");
+                assert!(batch[0].len() <= LONGEST_JOINED, "seed {seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_fragments_of_a_message_fill_their_batches() {
+        let message = vec![7; (2 * FULL_BATCH + 2) * SAFE_DATAGRAM + 5];
+        let fragments = Vec::from_iter(message.chunks(SAFE_DATAGRAM).map(Vec::from));
+        let counts = Vec::from_iter(join_and_split(&fragments).iter().map(Vec::len));
+        assert_eq!(counts, [FULL_BATCH, FULL_BATCH, 3]);
+    }
+
+    #[test]
+    fn splitting_keeps_the_bytes_whatever_the_stride_is() {
+        for seed in 0..2000 {
+            let mut random = Rng::with_seed(seed);
+            let (length, stride) = (random.usize(..40), random.usize(..20));
+            let bytes = &random_bytes(&mut random, length)[..];
+            let expected = match length * stride {
+                0 => vec![bytes],
+                _ => bytes.chunks(stride).collect(),
+            };
+            let split = Vec::from_iter(Batch { bytes, stride }.datagrams());
+            assert_eq!(split, expected, "seed {seed}");
+        }
+    }
+}
