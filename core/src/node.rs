@@ -56,6 +56,7 @@ pub use state_machine::{
 pub use threads::NodeThreads;
 pub use work::applier::Reply;
 pub use work::bookmarks::ResumeError;
+pub(crate) use work::decoding;
 pub use work::responder::{Decided, Responder, Served, SnapshotTaken};
 pub(crate) use work::snapshot_data::{encode_sessions, read_sessions};
 

@@ -52,9 +52,14 @@
 //! entries. **A node also skips a variant that only a later version of your program knows**, so a
 //! new variant must have no effect until all nodes know it; the manual shows how. Decoding a
 //! recursive type uses the stack for each level, so avoid one in commands of untrusted clients.
+//!
+//! **Do not change the fields of a command**: the log contains commands with the former ones. A
+//! node with a [`DiskStorage`](crate::DiskStorage) stops if it cannot decode a command that it ran
+//! before its restart; the manual has the limits of that check.
 
 mod encoding;
 mod handle;
+mod shape;
 mod state;
 
 pub use encoding::{Command, TypedError, apply, decode_command, decode_reply, encode};

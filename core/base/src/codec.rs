@@ -135,6 +135,16 @@ pub fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
     with_either_layout(read, read)
 }
 
+/// The message with which the `Deserialize` of a type refuses these bytes. `None` if they decode, or
+/// if they do not fit the fields of the type.
+#[doc(hidden)]
+pub fn refusal_within<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Option<String> {
+    match decode_from_slice::<T, _>(bytes, limited::<LIMIT>()) {
+        Err(DecodeError::OtherString(message)) => Some(message),
+        _ => None,
+    }
+}
+
 /// Like [`decode_within`], but the decoded commands share the memory of `bytes` instead of being
 /// copied. Each command keeps all of `bytes` in memory. This avoids many allocations for commands
 /// that arrive together and are dropped together.

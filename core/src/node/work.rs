@@ -3,6 +3,9 @@
 
 pub(super) mod applier;
 pub(super) mod bookmarks;
+pub(super) mod command_notes;
+pub(super) mod command_watch;
+pub(crate) mod decoding;
 pub(super) mod responder;
 pub(super) mod snapshot_data;
 

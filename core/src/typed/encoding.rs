@@ -7,7 +7,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use super::shape::shape_of;
 use crate::codec::{self, Malformed};
+use crate::node::decoding::{Decoding, Misfit, Run, Skipped};
 use crate::{Applied, ProposeError, Undecided};
 
 const REPLIED: u8 = 0;
@@ -78,6 +80,9 @@ pub fn encode<C: Command>(command: &C) -> Result<Bytes, TypedError> {
 /// Decodes a command, passes it to `run`, and encodes the reply. Call it in
 /// [`StateMachine::apply`](crate::StateMachine::apply). It skips bytes that are no command.
 ///
+/// Call it on the thread of that method, and return its result. Then the node counts the skipped
+/// commands, and notices a [changed command type](super#the-encoding).
+///
 /// ```
 /// use biglock::typed::{self, Command};
 /// use biglock::{Applied, Time};
@@ -96,21 +101,55 @@ pub fn encode<C: Command>(command: &C) -> Result<Bytes, TypedError> {
 /// # Ok::<(), typed::TypedError>(())
 /// ```
 pub fn apply<C: Command>(at: Applied, command: &[u8], run: impl FnOnce(C) -> C::Reply) -> Bytes {
-    match decode(command) {
-        Ok(command) => codec::try_encode(&(REPLIED, run(command)))
-            .unwrap_or_else(|why| [&[UNENCODABLE_REPLY], why.as_bytes()].concat())
-            .into(),
-        Err(why) => {
-            tracing::warn!(
-                target: "biglock::typed",
-                index = at.index,
-                "skipped a command that is no `{}`: {why}; if other nodes run a later version \
-                 that applied it, replace this node",
-                std::any::type_name::<C>()
-            );
-            Bytes::from_static(&[SKIPPED])
-        }
+    let command: C = match decode(command) {
+        Ok(command) => command,
+        Err(error) => return skip::<C>(at, command, error),
+    };
+    let node = Run::current();
+    let shape = node
+        .filter(|node| node.takes_notes)
+        .map(|_| shape_of(&command));
+    let reply = codec::try_encode(&(REPLIED, run(command)));
+    if let Some(node) = node {
+        node.report(Decoding::Decoded(shape.unwrap_or_default()));
     }
+    let unencodable = |why: String| [&[UNENCODABLE_REPLY], why.as_bytes()].concat();
+    reply.unwrap_or_else(unencodable).into()
+}
+
+/// Reports bytes that are no command to the log and the node, and returns the reply for them.
+#[cold]
+fn skip<C: Command>(at: Applied, command: &[u8], error: Malformed) -> Bytes {
+    let (type_name, reply) = (std::any::type_name::<C>(), &[SKIPPED]);
+    tracing::warn!(
+        target: "biglock::typed",
+        index = at.index,
+        "skipped a command that is no `{type_name}`: {error}. If this version of the program has \
+         changed that type, start the former version before a snapshot makes the loss final. \
+         Otherwise the sender uses another type; if other nodes run a later version that applied \
+         it, replace this node"
+    );
+    if let Some(node) = Run::current() {
+        let cause = misfit::<C>(command);
+        node.report(Decoding::Skipped(Box::new(Skipped {
+            type_name,
+            error,
+            cause,
+            reply,
+        })));
+    }
+    Bytes::from_static(reply)
+}
+
+/// serde reports an unknown variant only in the text of its error.
+fn misfit<C: Command>(command: &[u8]) -> Misfit {
+    let Some(message) = codec::refusal_within::<C, MAX_CLAIM>(command) else {
+        return Misfit::Layout;
+    };
+    let rest = message.strip_prefix("invalid value: integer `");
+    let parts = rest.and_then(|rest| rest.split_once("`, expected variant index"));
+    let number = parts.and_then(|(number, _)| number.parse().ok());
+    number.map_or(Misfit::Refused, Misfit::UnknownVariant)
 }
 
 /// The command in these bytes, for a model or a log line.

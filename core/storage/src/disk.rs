@@ -8,6 +8,7 @@
 //! | `snapshot-I-T.biglock` | a [snapshot] up to the entry with index I and term T |
 //! | `identity.biglock` | the [identity] of the folder and of its cluster |
 //! | `biglock.writes` | the [numbers](log::write_numbers) of the last begun and durable writes |
+//! | `commands.biglock` | the node's [notes](command_notes) on decoded commands |
 //! | `lock` | locked by the process that uses the folder |
 //! | `biglock.redb` | a database of format 1 to 3, until it is [migrated](crate::compat::redb) |
 //!
@@ -41,6 +42,7 @@
 //! The disk must write a sector of 512 bytes completely or not at all.
 
 mod background;
+mod command_notes;
 pub(crate) mod error;
 pub(crate) mod files;
 mod held_files;

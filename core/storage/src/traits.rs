@@ -220,6 +220,19 @@ pub trait SnapshotStore: Send + Sync {
     fn check_files(&self) -> Result<(), StorageError> {
         Ok(())
     }
+
+    /// The node's latest notes on its decoded commands, or no bytes if they are lost. `None` if this
+    /// store keeps no notes.
+    #[doc(hidden)]
+    fn load_command_notes(&self) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// Replaces those notes. They need not be durable.
+    #[doc(hidden)]
+    fn save_command_notes(&self, _notes: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// The data of a stored snapshot, as [`SnapshotStore::open`] returns it. Each reader that can seek

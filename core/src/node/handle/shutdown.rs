@@ -2,6 +2,7 @@
 
 use super::Node;
 use crate::Outside;
+use crate::node::work::command_notes::Unsaved;
 use crate::node::{Stopped, WaitCondition};
 
 impl Node {
@@ -64,9 +65,15 @@ impl Node {
             self.shared.with_transport(|to| to.stop(&outside));
             // Dropped here and not with the last handle, so that the caller can open them again.
             let monitor = &self.shared.monitor;
-            let parts = monitor.enter(&mut outside, "give the disk back", |state| {
+            let mut parts = monitor.enter(&mut outside, "give the disk back", |state| {
                 (state.take_user_state(), state.take_storage())
             });
+            if let ((_, Some(applier)), _) = &mut parts
+                && let Some((notes, store)) = applier.notes().zip(self.shared.snapshot_store())
+                && !matches!(before, Some(Stopped::Storage(_)))
+            {
+                notes.save(&outside, &*store, Unsaved::Commands);
+            }
             let others = std::mem::take(&mut *self.shared.owned());
             drop((parts, others));
         }

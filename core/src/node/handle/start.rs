@@ -7,6 +7,8 @@ use super::Node;
 use crate::lock::sync::spawn;
 use crate::lock::{Monitor, Observer};
 use crate::node::observe::log::log_start;
+use crate::node::work::command_notes::CommandNotes;
+use crate::node::work::command_watch::CommandWatch;
 use crate::node::{
     Config, ConfigError, MIN_PAYLOAD, NodeState, NodeThreads, Resumption, StartError, StateMachine,
 };
@@ -144,6 +146,11 @@ impl Node {
         let mut state = NodeState::new(raft, Box::new(storage), machine, random.u64(..));
         if let Some(resumption) = resumption {
             state.resume(resumption);
+        }
+        if has_code {
+            let load = |store| CommandNotes::load(&outside, store, &state.raft);
+            let notes = snapshots.as_deref().and_then(load);
+            state.watch_commands(CommandWatch::new(system_random()?, notes));
         }
         state.run_user_code_apart(has_code);
         if !config.clock.is_manual() {

@@ -186,6 +186,10 @@ impl DiskWatch {
             .map_or(Time::NEVER, |(access, _)| access.hangs_at())
     }
 
+    pub(crate) fn hangs(&self) -> bool {
+        self.condition == DiskCondition::Hung
+    }
+
     pub(crate) fn read_failed(&mut self) {
         self.failed_reads += 1;
     }

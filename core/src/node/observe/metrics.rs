@@ -65,7 +65,7 @@ macro_rules! metrics {
     )*) => {
         /// What a node has counted since it started, and its current numbers. All are from the same
         /// moment. The serialized form leaves out `apply_blocked` and those that begin with `disk_`,
-        /// which the status has, too.
+        /// which the status has, too. It also leaves out `commands_skipped`.
         ///
         /// This prints them in the text format of Prometheus:
         ///
@@ -193,6 +193,9 @@ metrics! {
     /// 1 if the state machine or a callback has not returned for more than a second, otherwise 0.
     #[serde(skip)]
     Gauge apply_blocked: u64 = "biglock_apply_blocked",
+    /// Commands that a typed state machine has skipped, because they did not decode.
+    #[serde(skip)]
+    Counter commands_skipped: u64 = "biglock_commands_skipped_total",
 }
 
 impl Metrics {

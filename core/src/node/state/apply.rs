@@ -9,6 +9,7 @@ use super::NodeState;
 use super::snapshots::Taking;
 use crate::Time;
 use crate::node::observe::apply::Returns;
+use crate::node::work::command_watch::CommandWatch;
 use crate::node::{Applier, ApplyResult, Job, Resumption, StateMachine, Stopped, Work};
 
 /// The most bytes of entries that are applied in one go, so that their replies are not delayed for
@@ -39,6 +40,8 @@ pub(super) struct Apply {
     state_on_disk: bool,
     /// The commit index at the end of the latest section that left term and vote durable.
     pub(super) commit_in_durable_term: u64,
+    /// The last entry that is known to have decoded before this start.
+    last_noted: u64,
     pause: Pause,
 }
 
@@ -64,6 +67,7 @@ impl Apply {
             applier: Some(Applier::new(machine)),
             state_on_disk: false,
             commit_in_durable_term: 0,
+            last_noted: 0,
             pause: Pause::default(),
         }
     }
@@ -83,6 +87,13 @@ impl NodeState {
         self.apply.commit_in_durable_term = self.raft.commit();
         let applier = self.apply.applier.as_mut().expect("no job has begun");
         applier.resume(from);
+    }
+
+    /// Finds out for each command whether it decodes. Call it before any section.
+    pub(crate) fn watch_commands(&mut self, watch: CommandWatch) {
+        self.apply.last_noted = watch.notes.as_ref().map_or(0, |notes| notes.last_index());
+        let applier = self.apply.applier.as_mut().expect("no job has begun");
+        applier.watch = Some(Box::new(watch));
     }
 
     /// The index up to which entries, or a snapshot of them, may be applied.
@@ -131,7 +142,15 @@ impl NodeState {
     pub fn take_apply_work(&mut self) -> (Work, Option<(Applier, Job)>) {
         let mut work = self.take_messages();
         work.told.splice(..0, self.pending.take_calls());
-        let job = self.take_job();
+        let mut job = self.take_job();
+        if let Some((applier, job)) = &mut job
+            && let Some(notes) = applier.notes()
+        {
+            notes.disk_hangs = self.measures.disk.hangs();
+            if !matches!(job, Job::Apply { .. }) {
+                notes.begin_snapshot(self.raft.log().before().index);
+            }
+        }
         let bytes = match job {
             None | Some((_, Job::Apply { .. })) => 0,
             Some(_) => self.raft.snapshot_bytes(),
@@ -178,6 +197,11 @@ impl NodeState {
     }
 
     fn is_snapshot_due(&self) -> bool {
+        // The replay may still find a changed command type. The former program must then start on
+        // this folder, and may not be able to read a snapshot of this one.
+        if self.raft.applied() < self.apply.last_noted && self.has_entries() {
+            return false;
+        }
         let wanted = self.pending.has_snapshot_request() || self.raft.wants_snapshot();
         wanted && !self.takes_snapshot() && !self.raft.pauses_snapshots()
     }
@@ -246,6 +270,9 @@ impl NodeState {
         // The storage deletes a snapshot that a later one replaces. The next job restores that one.
         let latest = self.raft.snapshot().map(|snapshot| snapshot.last.index);
         let is_replaced = applier.unopened.take().is_some_and(|of| Some(of) < latest);
+        if let Some(watch) = &applier.watch {
+            self.measures.counts.commands_skipped = watch.skipped;
+        }
         self.apply.applier = Some(applier);
         match done {
             ApplyResult::Unreadable(_) if is_replaced => {}
@@ -280,7 +307,7 @@ impl NodeState {
     }
 
     /// Takes the state machine and its frozen state from a stopped node.
-    pub(crate) fn take_user_state(&mut self) -> impl Sized + use<> {
+    pub(crate) fn take_user_state(&mut self) -> (impl Sized + use<>, Option<Applier>) {
         let frozen = std::mem::replace(&mut self.taking, Taking::Nothing);
         (frozen, self.apply.applier.take())
     }

@@ -63,6 +63,10 @@ impl NodeThreads {
             (Job::RestoreStored(last), Some(store)) => applier.restore_from_store(&*store, last),
             (job, _) => applier.run_with(job, MAX_REPLY_BYTES, &mut || on_return(outside)),
         });
+        // Before any caller gets a reply.
+        if let Some(store) = self.snapshot_store() {
+            applier.save_notes(outside, &*store);
+        }
         done.map_err(|message| {
             let step = applier.applying.map(|index| format!("at entry {index}"));
             let step = step.unwrap_or("in a snapshot or its restore".into());

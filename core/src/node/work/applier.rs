@@ -6,6 +6,8 @@ use std::mem::take;
 use bytes::Bytes;
 
 use super::bookmarks::{BookmarkWriter, Resumption};
+use super::command_notes::{CommandNotes, Unsaved};
+use super::command_watch::CommandWatch;
 use super::snapshot_data::{
     WatchedFile, check_version, encode_sessions, read_sessions, split_sessions,
 };
@@ -28,6 +30,8 @@ pub struct Applier<M = Box<dyn StateMachine>> {
     sessions: Box<Sessions>,
     /// Only for a state on disk.
     bookmarks: Option<Box<BookmarkWriter>>,
+    /// Only in a node that `Node::start` has put together.
+    pub(crate) watch: Option<Box<CommandWatch>>,
     /// The index of the snapshot that the latest job could not open. The state is intact then.
     pub(crate) unopened: Option<u64>,
     /// The entry that is being applied, for the report of a panic.
@@ -92,6 +96,7 @@ impl<M: StateMachine> Applier<M> {
             machine,
             sessions: Box::new(Sessions::default().with_version(StateVersion::FIRST)),
             bookmarks: None,
+            watch: None,
             unopened: None,
             applying: None,
         }
@@ -109,6 +114,22 @@ impl<M: StateMachine> Applier<M> {
     pub(crate) fn expect_snapshot(&mut self, time: Time) {
         if let Some(bookmarks) = &mut self.bookmarks {
             bookmarks.snapshot_time = time;
+        }
+    }
+
+    /// The notes on decoded commands, if the storage keeps them.
+    pub(crate) fn notes(&mut self) -> Option<&mut CommandNotes> {
+        self.watch.as_mut()?.notes.as_mut()
+    }
+
+    /// Writes the notes that a start after this job needs.
+    pub(crate) fn save_notes(&mut self, outside: &Outside, store: &dyn SnapshotStore) {
+        let due = match self.bookmarks {
+            Some(_) => Unsaved::Commands,
+            None => Unsaved::NewPart,
+        };
+        if let Some(notes) = self.notes() {
+            notes.save(outside, store, due);
         }
     }
 
@@ -207,7 +228,12 @@ impl<M: StateMachine> Applier<M> {
     fn apply(&mut self, index: u64, entry: &Entry) -> Result<Reply, RestoreError> {
         let (at, mut failure) = (Applied::at(index, entry.time), None);
         let reply = apply_entry(&mut self.sessions, index, entry, |command| {
-            self.machine.try_apply(at, command).unwrap_or_else(|why| {
+            let mut apply = || self.machine.try_apply(at, command);
+            let reply = match &mut self.watch {
+                Some(watch) => watch.apply(index, apply),
+                None => apply(),
+            };
+            reply.unwrap_or_else(|why| {
                 failure = Some(why.into());
                 Bytes::new()
             })
@@ -292,6 +318,9 @@ impl<M: StateMachine> Applier<M> {
         last: Position,
         sessions: Sessions,
     ) -> Result<ApplyResult, RestoreError> {
+        if let Some(notes) = self.notes() {
+            notes.end_range();
+        }
         *self.sessions = sessions;
         self.end_batch(last.index, |bookmarks, sessions| {
             bookmarks.whole(last, bookmarks.snapshot_time, sessions)

@@ -10,6 +10,7 @@ use super::format::{
     COMPLETE, UNFINISHED, encode_head, name, partial_name, partial_position, position, read_head,
 };
 use super::stream::{Reader, Writer};
+use crate::disk::command_notes;
 use crate::disk::error::{damaged, misused, unreadable, unsaved, vanished};
 use crate::disk::files::File;
 use crate::disk::log::segment;
@@ -297,6 +298,15 @@ impl SnapshotStore for Snapshots {
         } else {
             Ok(())
         }
+    }
+
+    fn load_command_notes(&self) -> Option<Vec<u8>> {
+        Some(command_notes::read(&*self.shared.folder).unwrap_or_default())
+    }
+
+    fn save_command_notes(&self, notes: &[u8]) -> io::Result<()> {
+        let _changing = self.shared.for_thread("apply").change()?;
+        command_notes::write(&*self.shared.folder, notes)
     }
 
     fn partial(&self) -> Option<PartialSnapshot> {

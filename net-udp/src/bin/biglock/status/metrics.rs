@@ -23,8 +23,12 @@ pub fn page(report: &Report, details: &Details) -> anyhow::Result<String> {
         text: String::new(),
         node: report.status.id.0,
     };
-    // A node of an earlier release does not watch its disk.
-    let is_known = |name: &str| details.disk.is_some() || !name.starts_with("biglock_disk_");
+    let is_known = |name: &str| match name {
+        // No datagram has this number.
+        "biglock_commands_skipped_total" => false,
+        // A node of an earlier release does not watch its disk.
+        _ => details.disk.is_some() || !name.starts_with("biglock_disk_"),
+    };
     for metric in details.metrics.all().filter(|metric| is_known(metric.name)) {
         page.add(metric.name, metric.help, metric.kind, [("", metric.value)]);
     }

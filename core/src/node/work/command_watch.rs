@@ -1,0 +1,57 @@
+//! Calls the state machine with a command, and acts on its [report](super::decoding).
+
+use bytes::Bytes;
+
+use super::command_notes::CommandNotes;
+use super::decoding::{Decoding, Run};
+use crate::BoxError;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct CommandWatch {
+    run: Run,
+    /// `None` if the storage keeps no notes.
+    pub(crate) notes: Option<CommandNotes>,
+    /// The number of commands that did not decode.
+    pub(crate) skipped: u64,
+}
+
+impl CommandWatch {
+    pub(crate) fn new(number: u64, notes: Option<CommandNotes>) -> CommandWatch {
+        let takes_notes = notes.is_some();
+        CommandWatch {
+            run: Run {
+                number,
+                takes_notes,
+            },
+            notes,
+            skipped: 0,
+        }
+    }
+
+    /// Runs `apply` for the command at `index`.
+    ///
+    /// # Errors
+    /// Those of `apply`, and if it skips a command that this node has run before.
+    pub(super) fn apply(
+        &mut self,
+        index: u64,
+        apply: impl FnOnce() -> Result<Bytes, BoxError>,
+    ) -> Result<Bytes, BoxError> {
+        let (reply, decoding) = self.run.apply(apply);
+        let reply = reply?;
+        if let Some(Decoding::Skipped(skipped)) = &decoding
+            && reply == skipped.reply
+        {
+            if let Some(notes) = &self.notes {
+                notes.check_skip(index, skipped)?;
+            }
+            self.skipped += 1;
+        }
+        match (&mut self.notes, decoding) {
+            (Some(notes), Some(Decoding::Decoded(shape))) => notes.add(index, shape),
+            (Some(notes), _) => notes.end_range(),
+            (None, _) => {}
+        }
+        Ok(reply)
+    }
+}

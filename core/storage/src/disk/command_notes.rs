@@ -1,0 +1,45 @@
+//! The file with a node's notes on the commands that its state machine has decoded.
+//!
+//! | bytes | content |
+//! |---|---|
+//! | 16 | `biglock-commands` |
+//! | 1 | the version of the format |
+//! | 4 | the length of the notes |
+//! | 4 | their checksum |
+//! | | the notes, and perhaps the end of longer ones from before |
+//!
+//! The file is overwritten in place, and never synced. A node also runs without its notes, so a file
+//! that is missing, damaged or of another version counts as none.
+
+use std::io::{self, ErrorKind, Read};
+
+use super::files::Folder;
+use super::log::record::checksum_of;
+
+const FILE: &str = "commands.biglock";
+
+/// The name of the format, and its version.
+const MAGIC: &[u8; 17] = b"biglock-commands\x01";
+
+pub(super) fn read(folder: &dyn Folder) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    folder.open(FILE).ok()?.read_to_end(&mut bytes).ok()?;
+    let (length, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
+    let (checksum, rest) = rest.split_first_chunk()?;
+    let notes = rest.get(..u32::from_be_bytes(*length) as usize)?;
+    (checksum_of(0, notes) == u32::from_be_bytes(*checksum)).then(|| notes.to_vec())
+}
+
+pub(super) fn write(folder: &dyn Folder, notes: &[u8]) -> io::Result<()> {
+    // The path may lead to the folder of another node by now.
+    if !folder.is_in_place() {
+        return Err(ErrorKind::NotFound.into());
+    }
+    let mut file = match folder.open(FILE) {
+        Err(error) if error.kind() == ErrorKind::NotFound => folder.create(FILE)?,
+        opened => opened?,
+    };
+    let (length, checksum) = (notes.len() as u32, checksum_of(0, notes));
+    let head = [length, checksum].map(u32::to_be_bytes);
+    file.write_at(0, &[MAGIC, head.as_flattened(), notes].concat())
+}
