@@ -1,0 +1,196 @@
+//! A transport over tokio's TCP. Run it with `cargo run -p biglock --example tokio_tcp`.
+//!
+//! It needs the features `rt-multi-thread`, `sync`, `net`, `io-util` and `time` of tokio. Each
+//! message is its length in four bytes, and then its encoded value. Connections are not
+//! authenticated, so use it only in a trusted network.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, RwLock};
+use std::time::Duration;
+
+use biglock::kv::{Command, KvStore};
+use biglock::{
+    BoxError, Config, Inbox, MemoryStorage, Message, Node, NodeId, Outside, Transport,
+    TransportError, codec,
+};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep, timeout};
+
+/// The longest message, in bytes.
+const LONGEST: usize = 64 << 10;
+
+/// The most messages that wait for one node.
+const QUEUE: usize = 256;
+
+/// A connection is given up if it does not open, or does not take a message, within this time.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The inbox, while the node runs. Each delivery has a read lock, so `stop` waits for them.
+type SharedInbox = Arc<RwLock<Option<Inbox>>>;
+
+struct Tcp {
+    queues: BTreeMap<NodeId, Sender<Message>>,
+    inbox: SharedInbox,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+impl Tcp {
+    /// Call it within a runtime.
+    fn new(listener: TcpListener, peers: &BTreeMap<NodeId, SocketAddr>) -> Tcp {
+        let (inbox, mut tasks) = (SharedInbox::default(), JoinSet::new());
+        tasks.spawn(accept(listener, inbox.clone()));
+        let mut queues = BTreeMap::new();
+        for (&id, &address) in peers {
+            let (queue, waiting) = channel(QUEUE);
+            tasks.spawn(send_all(waiting, address));
+            queues.insert(id, queue);
+        }
+        Tcp {
+            queues,
+            inbox,
+            tasks: Mutex::new(tasks),
+        }
+    }
+}
+
+impl Transport for Tcp {
+    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
+        *self.inbox.write().unwrap() = Some(inbox);
+        Ok(())
+    }
+
+    /// A task that proposes calls this, too, so it must not block. The protocol repeats what a full
+    /// queue drops.
+    fn send(&self, _: &Outside, messages: &[Message]) {
+        for message in messages {
+            if let Some(queue) = self.queues.get(&message.to) {
+                let _ = queue.try_send(message.clone());
+            }
+        }
+    }
+
+    fn max_payload(&self) -> usize {
+        LONGEST - 1024
+    }
+
+    fn stop(&self, _: &Outside) {
+        self.tasks.lock().unwrap().abort_all();
+        *self.inbox.write().unwrap() = None;
+    }
+}
+
+/// Sends the messages for one node. After a failure, the next message opens a new connection.
+async fn send_all(mut waiting: Receiver<Message>, address: SocketAddr) {
+    let mut connection = None;
+    while let Some(message) = waiting.recv().await {
+        let sent = timeout(PATIENCE, send(connection, address, &message)).await;
+        connection = sent.ok().and_then(Result::ok);
+    }
+}
+
+async fn send(open: Option<TcpStream>, to: SocketAddr, message: &Message) -> io::Result<TcpStream> {
+    let mut stream = match open {
+        Some(stream) => stream,
+        None => {
+            let stream = TcpStream::connect(to).await?;
+            stream.set_nodelay(true)?;
+            stream
+        }
+    };
+    let bytes = codec::encode(message);
+    let length = (bytes.len() as u32).to_be_bytes();
+    stream.write_all(&[&length[..], &bytes].concat()).await?;
+    Ok(stream)
+}
+
+/// Starts a task for each connection. They end with this one.
+async fn accept(listener: TcpListener, inbox: SharedInbox) {
+    let mut connections = JoinSet::new();
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => drop(connections.spawn(receive_all(stream, inbox.clone()))),
+            // For example, the process has too many open files.
+            Err(_) => sleep(Duration::from_millis(100)).await,
+        }
+        while connections.try_join_next().is_some() {}
+    }
+}
+
+/// Delivers the messages of one connection in their order, until its first error.
+async fn receive_all(stream: TcpStream, inbox: SharedInbox) -> Result<(), BoxError> {
+    let (mut stream, mut buffer) = (BufReader::new(stream), vec![0; LONGEST]);
+    loop {
+        let length = stream.read_u32().await? as usize;
+        let bytes = buffer.get_mut(..length).ok_or("the message is too long")?;
+        stream.read_exact(bytes).await?;
+        let (message, inbox) = (codec::decode_within::<_, LONGEST>(bytes)?, inbox.clone());
+        // A delivery may sync the disk, so it must not run on a thread of the executor.
+        spawn_blocking(move || deliver(&inbox, message)).await?;
+    }
+}
+
+fn deliver(inbox: &SharedInbox, message: Message) {
+    let running = inbox.read().unwrap();
+    // A panic drops this clone, which stops the node.
+    if let Some(inbox) = running.clone() {
+        inbox.deliver(&mut Outside::claim("receiver"), message);
+    }
+}
+
+/// The transports of the nodes 1 to 3, on free ports of this machine.
+async fn three_transports() -> io::Result<[Tcp; 3]> {
+    let bind = || TcpListener::bind("127.0.0.1:0");
+    let listeners = [bind().await?, bind().await?, bind().await?];
+    let mut peers = BTreeMap::new();
+    for (id, listener) in (1..).zip(&listeners) {
+        peers.insert(NodeId(id), listener.local_addr()?);
+    }
+    Ok(listeners.map(|listener| Tcp::new(listener, &peers)))
+}
+
+/// Stores a value on three nodes, and returns what the last one reads.
+fn replicate(value: &'static str) -> Result<Option<biglock::Bytes>, BoxError> {
+    let runtime = Runtime::new()?;
+    let mut nodes = Vec::new();
+    for (id, transport) in (1..).zip(runtime.block_on(three_transports())?) {
+        let (mut config, store) = (Config::new(id, [1, 2, 3]), KvStore::new());
+        // So long that the first leader stays, also on a busy machine.
+        config.election_timeout_min = Duration::from_secs(2);
+        config.election_timeout_max = Duration::from_secs(4);
+        nodes.push((
+            Node::start(config, MemoryStorage::new(), transport, store.clone())?,
+            store,
+        ));
+    }
+    let (last, store) = &nodes[2];
+    let leader = last.wait_for_leader(Duration::from_secs(60))?.leader;
+    let (leader, _) = &nodes[leader.ok_or("no leader")?.0 as usize - 1];
+    runtime.block_on(async {
+        leader.propose(Command::put("fruit", value))?.await?;
+        last.read_barrier_async().await?;
+        Ok(store.get("fruit"))
+    })
+}
+
+fn main() -> Result<(), BoxError> {
+    println!("node 3 reads {:?}", replicate("apple")?);
+    Ok(())
+}
+
+#[test]
+fn the_transport_keeps_the_contract() {
+    let runtime = Runtime::new().unwrap();
+    let transports = runtime.block_on(three_transports()).unwrap();
+    biglock::contract::check_transport(transports, Duration::from_secs(30)).unwrap();
+}
+
+#[test]
+fn three_nodes_replicate_a_value() {
+    assert_eq!(replicate("pear").unwrap().unwrap(), "pear");
+}
