@@ -107,6 +107,7 @@ fn waiter<R: Send + 'static>(
         let found = monitor.enter(&mut outside, "wait", |section| {
             section.wait_until((), "a sign", predicate)
         });
+        drop(outside);
         let _ = sender.send(found);
     };
     thread::Builder::new().spawn(wait).expect("a thread");

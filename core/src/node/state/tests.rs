@@ -189,7 +189,11 @@ fn each_change_of_the_leadership_is_returned_once() {
 /// Committed entries are applied together, up to a limit that keeps replies fast.
 #[test]
 fn many_small_entries_are_applied_at_once_and_few_large_ones() {
-    for (sizes, together) in [(vec![10; 1000], 1000), (vec![100 << 10; 4], 2)] {
+    for (sizes, together) in [
+        (vec![10; 500], 500),
+        (vec![10; 1000], 512),
+        (vec![100 << 10; 4], 2),
+    ] {
         let mut state = follower();
         let all = sizes.len() as u64;
         state.receive(Time::ZERO, from_leader(entries(&sizes, all)));
