@@ -6,6 +6,7 @@ mod dissertation;
 mod durability;
 mod economy;
 mod figure_2;
+mod foreign_learner;
 mod guards;
 mod identity;
 mod leader_process;

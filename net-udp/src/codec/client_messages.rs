@@ -166,8 +166,9 @@ pub enum Refused {
     /// cluster. Clients of release 0.1.0 get no answer instead.
     #[error("the learner does not reply: start it, check the network, or force the promotion")]
     Silent,
-    /// The address of the new member cannot be valid. Clients of release 0.1.0 get no answer
-    /// instead. As the answer to a read, it is a [panic](crate::ClientError::ReaderPanicked).
+    /// The address of the new member cannot be valid, or the learner there refuses this cluster.
+    /// Clients of release 0.1.0 get no answer instead. As the answer to a read, it is a
+    /// [panic](crate::ClientError::ReaderPanicked).
     #[error("{why}")]
     Address {
         /// What is wrong, and how to correct it.

@@ -93,6 +93,7 @@ impl Raft {
         let leading = self.check_no_change()?;
         let members = self.members().with(change)?;
         if let Change::Promote(id) = *change {
+            self.check_learner_fits(leading, id, at.now)?;
             let is_stalled = self.is_live(id, at.now) && !self.keeps_up(id, at.now);
             if is_stalled || !self.has_caught_up(leading, id) {
                 let has = self.follower(id).map_or(0, |follower| follower.matched);
@@ -104,6 +105,28 @@ impl Raft {
             }
         }
         self.append_members(at, members)
+    }
+
+    /// Names the cause if a learner does not catch up because it refuses this leader. One that
+    /// replies passes: after a recovery, a correct learner names another cluster for a while.
+    fn check_learner_fits(
+        &self,
+        leading: &LeaderState,
+        id: NodeId,
+        now: Time,
+    ) -> Result<(), ChangeRefused> {
+        let is_ready = self.is_live(id, now) && self.has_caught_up(leading, id);
+        match self.mismatches(now).get(&id) {
+            Some(mismatch) if !is_ready && !self.replies(id, now) => {
+                let why = format!(
+                    "{id} {mismatch}, so it cannot catch up, and as a voter it could stop the \
+                     cluster: check its address, or remove it, start it with an empty storage as \
+                     a joining node (`Config::joining` or `--join`), and add it again"
+                );
+                Err(ChangeRefused::Address { why })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether a learner lacks so few entries that it may become a voter.
