@@ -48,15 +48,17 @@ use bytes::Bytes;
 pub use command::{Command, NotAReply, Reply};
 
 use self::snapshot::{Frozen, Map};
+use crate::node::wiring::ReuseWatch;
 use crate::{Applied, FrozenState, RestoreError, StateMachine, codec};
 
 /// The store. A cheap handle: all clones share the same state. One clone becomes the node's state
-/// machine, the others read.
+/// machine, the others read. Create a new store for each start of a node.
 #[derive(Clone, Default)]
 pub struct KvStore {
     /// Locked for one operation. The node writes while other threads read. A snapshot copies the
     /// map, which takes constant time.
     state: Arc<Mutex<Map>>,
+    reuse: ReuseWatch,
 }
 
 impl KvStore {
@@ -119,7 +121,8 @@ impl fmt::Debug for KvStore {
 }
 
 impl StateMachine for KvStore {
-    fn apply(&mut self, _: Applied, command: &[u8]) -> Bytes {
+    fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
+        self.reuse.applies(at, "KvStore");
         let reply = match Command::decode(command) {
             Ok(command) => run(&command, &mut self.state()),
             Err(_) => Reply::Malformed,
@@ -157,6 +160,7 @@ impl StateMachine for KvStore {
         let old = std::mem::replace(&mut *self.state(), new);
         // Not before the lock is released: this may take long.
         drop(old);
+        self.reuse.restored();
         Ok(())
     }
 }

@@ -50,6 +50,7 @@ pub use observe::disk::{DiskCondition, DiskStatus};
 pub use observe::leader::{LeaderLoss, LostLeader, NoLeader, Votes};
 pub use observe::metrics::{Metric, MetricKind, Metrics};
 pub use observe::status::{Leadership, Status, StatusDetails};
+pub(crate) use observe::wiring;
 pub use state_machine::{
     Applied, Bookmark, BoxError, FrozenState, RestoreError, StateMachine, StateMachineError,
 };

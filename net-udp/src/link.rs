@@ -4,6 +4,7 @@
 pub(crate) mod counters;
 pub(crate) mod probe;
 pub(crate) mod system;
+pub(crate) mod wiring;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -126,15 +127,23 @@ impl Link {
     /// Sends messages to their nodes. One section finds all of these.
     pub(crate) fn send_messages(&self, outside: &mut Outside, messages: &[Message]) {
         let mut receivers = SmallVec::<[_; 4]>::new();
+        let mut missing = Vec::new();
         self.enter(outside, "find the nodes", |state| {
             let now = state.now();
             for (first, Message { to, .. }) in messages.iter().enumerate() {
                 if receivers.iter().all(|(known, _, _)| known != to) {
                     let rest = &messages[first..];
-                    receivers.push((*to, rest, state.destination(now, *to, rest)));
+                    let destination = state.destination(now, *to, rest);
+                    if destination.is_none() && state.lacks_address(now, *to) {
+                        missing.push(*to);
+                    }
+                    receivers.push((*to, rest, destination));
                 }
             }
         });
+        for member in missing {
+            self.warn_of_missing_address(outside, member);
+        }
         with_buffer(self.max_datagram, |buffer| {
             for (to, messages, destination) in &mut receivers {
                 self.send_to_node(outside, buffer, (*to, destination.as_mut()), messages);

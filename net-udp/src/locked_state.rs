@@ -22,7 +22,7 @@ use biglock::{Message, NodeId, Time};
 
 use crate::authentication::Tickets;
 use crate::compat::old_nodes::OldNodes;
-use crate::peers::{Addresses, Contacts, Sending};
+use crate::peers::{Addresses, Contacts, MissingAddresses, Sending};
 use crate::socket::Datagrams;
 use backup::OpenBackup;
 use long_messages::{Backlog, LongMessages};
@@ -44,6 +44,7 @@ pub struct TransportState {
     pub(crate) broken: Option<&'static str>,
     pub(crate) addresses: Addresses,
     pub(crate) contacts: Contacts,
+    pub(crate) missing: MissingAddresses,
     /// The own address that each sender has used, if the socket listens on several.
     pub(crate) reply_addresses: BTreeMap<SocketAddr, IpAddr>,
     /// Tickets and numbers of authenticated datagrams.
@@ -92,6 +93,7 @@ impl TransportState {
             broken: None,
             addresses,
             contacts: Contacts::default(),
+            missing: MissingAddresses::default(),
             reply_addresses: BTreeMap::new(),
             tickets,
             long,
@@ -129,6 +131,11 @@ impl TransportState {
             is_old: self.old_nodes.contains(now, id),
             backlog: self.long.backlog(id, mine),
         })
+    }
+
+    /// Records that a message had no destination. Returns whether to warn about that now.
+    pub(crate) fn lacks_address(&mut self, now: Time, id: NodeId) -> bool {
+        self.missing.not_sent(now, id, &self.addresses)
     }
 
     /// Records a message of a node.

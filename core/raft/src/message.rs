@@ -162,7 +162,8 @@ impl HeartbeatRound {
     const TIME_BITS: u32 = 63;
 
     /// When the leader sent the heartbeat.
-    pub(crate) fn sent_at(self) -> Time {
+    #[doc(hidden)]
+    pub fn sent_at(self) -> Time {
         Time::from_nanos(self.sent.as_nanos() % (1 << Self::TIME_BITS))
     }
 

@@ -13,7 +13,9 @@ mod stop;
 pub(super) mod transfer;
 
 use std::sync::{Arc, PoisonError, Weak};
+use std::time::Duration;
 
+use super::wiring::TransportWatch;
 use super::{NodeState, Stopped, WaiterKind, Work};
 use crate::lock::sync::Mutex;
 use crate::lock::{Monitor, Section, WaitState, opaque_debug};
@@ -38,6 +40,9 @@ pub struct NodeThreads {
     snapshots: Option<Weak<dyn SnapshotStore>>,
     /// The reader for entries that are no longer in memory, if the storage has one.
     log_reader: Option<Weak<dyn LogReader>>,
+    pub(super) transport_watch: TransportWatch,
+    /// The longest election timeout, for the warnings of a transport.
+    pub(super) election_timeout: Option<Duration>,
 }
 
 opaque_debug!(NodeThreads);
@@ -58,6 +63,8 @@ impl NodeThreads {
             members_reported: Mutex::new(0),
             snapshots: None,
             log_reader: None,
+            transport_watch: TransportWatch::default(),
+            election_timeout: None,
         }
     }
 

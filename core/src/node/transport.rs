@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use thiserror::Error;
 
@@ -248,9 +249,31 @@ impl Inbox {
         Inbox { receiver }
     }
 
+    /// Logs a warning if the node has another id than its transport.
+    #[doc(hidden)]
+    pub fn check_transport_id(&self, outside: &Outside, id: NodeId) {
+        if let Some(node) = self.real_node() {
+            node.transport_watch.check_id(outside, node.id, id);
+        }
+    }
+
+    /// The longest election timeout of the node.
+    #[doc(hidden)]
+    pub fn election_timeout(&self) -> Option<Duration> {
+        self.real_node()?.election_timeout
+    }
+
+    /// The node, unless a test stands in for it.
+    fn real_node(&self) -> Option<&NodeThreads> {
+        (&*self.receiver as &dyn Any).downcast_ref()
+    }
+
     /// Delivers one message. The calling thread does all resulting work of the node: it runs the
     /// handler with the lock held, then writes and sends without it, and returns when the answer is
     /// sent. Does nothing after the node has stopped.
+    ///
+    /// **It may block** for a sync of the disk, if the message changes the term or the vote. So
+    /// async code calls it on a thread for blocking work.
     pub fn deliver(&self, outside: &mut Outside, message: Message) {
         self.receiver.receive(outside, message);
     }

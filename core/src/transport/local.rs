@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::{Inbox, Transport, TransportError};
 use crate::lock::opaque_debug;
 use crate::lock::sync::{Condvar, JoinHandle, Mutex, spawn};
+use crate::node::wiring;
 use crate::{Message, NodeId, Outside};
 
 /// A network between the nodes of one process, for examples, tests and benchmarks. It loses no
@@ -22,6 +23,9 @@ pub struct LocalNetwork {
 struct Wires {
     ends: BTreeMap<NodeId, Arc<Mailbox>>,
     cut: BTreeSet<NodeId>,
+    /// The number of transports that were started.
+    starts: usize,
+    has_warned: bool,
 }
 
 impl Default for LocalNetwork {
@@ -190,6 +194,7 @@ fn deliver(inbox: &Inbox, outside: &mut Outside, message: Message) {
 
 impl Transport for LocalTransport {
     fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
+        inbox.check_transport_id(&Outside::caller(), self.id);
         let direct = self.network.direct;
         let mail = Mail {
             inbox: direct.then(|| inbox.clone()),
@@ -205,12 +210,11 @@ impl Transport for LocalTransport {
             .transpose()
             .map_err(|e| TransportError::new("the system cannot create a thread", Some(e)))?;
         // A replaced mailbox may own a node, which is dropped without the lock.
-        let _replaced = self
-            .network
-            .wires
-            .lock()
-            .ends
-            .insert(self.id, mailbox.clone());
+        let _replaced = {
+            let mut wires = self.network.wires.lock();
+            wires.starts += 1;
+            wires.ends.insert(self.id, mailbox.clone())
+        };
         *self.receiver.lock() = Some(Receiving { mailbox, thread });
         Ok(())
     }
@@ -220,7 +224,10 @@ impl Transport for LocalTransport {
             tracing::trace!(node = self.id.0, %message, "sending");
         }
         let mut mailboxes: Vec<Arc<Mailbox>> = Vec::new();
-        let wires = self.network.wires.lock();
+        let mut wires = self.network.wires.lock();
+        // Without another handle of the network, no second transport can be made.
+        let stays_alone = wires.starts == 1 && Arc::strong_count(&self.network.wires) == 1;
+        let warns = stays_alone && !std::mem::replace(&mut wires.has_warned, true);
         for message in messages {
             let cut = wires.cut.contains(&self.id) || wires.cut.contains(&message.to);
             if let Some(mailbox) = wires.ends.get(&message.to).filter(|_| !cut) {
@@ -232,6 +239,14 @@ impl Transport for LocalTransport {
             }
         }
         drop(wires);
+        if warns {
+            tracing::warn!(
+                target: wiring::LOG_TARGET,
+                node = self.id.0,
+                "this node has other members, but a `LocalNetwork` of its own: take the transports \
+                 of all nodes from one network"
+            );
+        }
         for mailbox in mailboxes {
             mailbox.empty(outside);
         }

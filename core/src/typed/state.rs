@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 
 use super::encoding::{Command, TypedError, apply, decode};
 use crate::lock::{catch_panic, opaque_debug};
+use crate::node::wiring::ReuseWatch;
 use crate::{Applied, RestoreError, StateMachine, codec};
 
 /// A replicated state whose snapshot is its encoded value. [`Typed`] makes it a [`StateMachine`].
@@ -24,17 +25,26 @@ pub trait State: Serialize + DeserializeOwned + Send {
 }
 
 /// The [`StateMachine`] of a [`State`]. Pass it to [`TypedNode::start`](super::TypedNode::start).
-/// Clones share the state.
+/// Clones share the state, so create a new one for each start of a node.
 ///
 /// Commands and reads wait while it encodes a snapshot. For a large state, implement
 /// [`StateMachine`] with [`freeze`](StateMachine::freeze), and call [`apply`] there.
 #[derive(Default)]
-pub struct Typed<S>(Arc<Mutex<S>>);
+pub struct Typed<S>(Arc<Shared<S>>);
+
+#[derive(Default)]
+struct Shared<S> {
+    state: Mutex<S>,
+    reuse: ReuseWatch,
+}
 
 impl<S> Typed<S> {
     /// A state machine with the state before the first command, which is the same on every node.
     pub fn new(state: S) -> Typed<S> {
-        Typed(Arc::new(Mutex::new(state)))
+        Typed(Arc::new(Shared {
+            state: Mutex::new(state),
+            reuse: ReuseWatch::default(),
+        }))
     }
 
     /// Reads the state of this node. Commands wait until `read` returns. The state may lag;
@@ -45,12 +55,13 @@ impl<S> Typed<S> {
 
     /// A reader that panics has changed nothing, and a command that panics stops the node.
     fn state(&self) -> MutexGuard<'_, S> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<S: State> StateMachine for Typed<S> {
     fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
+        self.0.reuse.applies(at, "Typed");
         apply(at, command, |command| self.state().apply(at, command))
     }
 
@@ -76,6 +87,7 @@ impl<S: State> StateMachine for Typed<S> {
             RestoreError::new(format!("the snapshot is no `{name}`: {why} ({remedy})"))
         })?;
         *self.state() = state;
+        self.0.reuse.restored();
         Ok(())
     }
 }

@@ -7,6 +7,9 @@ use super::{Storage, StorageError};
 
 /// A storage in memory, for tests, benchmarks and models. **A node that restarts with an empty
 /// storage may vote twice in a term**, so it must not return under the same id.
+///
+/// A clone is a separate copy, and gets none of the later writes. So a test that restarts a node
+/// needs a [`DiskStorage`](crate::DiskStorage) in a temporary folder.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStorage {
     stored: Stored,

@@ -4,7 +4,9 @@ use std::io::{self, Read, Seek, Write};
 use std::sync::Arc;
 
 use biglock_lock::Outside;
-use biglock_raft::{Batch, Entries, Identity, PartialSnapshot, Position, SnapshotHead, Stored};
+use biglock_raft::{
+    Batch, Entries, Identity, NodeId, PartialSnapshot, Position, SnapshotHead, Stored,
+};
 
 use super::error::StorageError;
 
@@ -104,6 +106,12 @@ pub trait Storage: Send {
     /// writes nothing. A node never calls this. `biglock::contract::check_storage` does, to see
     /// what a crash would leave, and then only drops this storage. By default it does nothing.
     fn release_locks(&mut self) {}
+
+    /// The node for which this storage was opened, if it knows one.
+    #[doc(hidden)]
+    fn opened_for_node(&self) -> Option<NodeId> {
+        None
+    }
 }
 
 impl<S: Storage + ?Sized> Storage for Box<S> {
@@ -133,6 +141,10 @@ impl<S: Storage + ?Sized> Storage for Box<S> {
 
     fn release_locks(&mut self) {
         (**self).release_locks();
+    }
+
+    fn opened_for_node(&self) -> Option<NodeId> {
+        (**self).opened_for_node()
     }
 }
 

@@ -46,7 +46,7 @@ impl Lines {
     }
 
     /// The lines that this thread logs in `body`.
-    fn of(body: impl FnOnce()) -> Vec<String> {
+    pub fn of(body: impl FnOnce()) -> Vec<String> {
         let lines = Lines::default();
         tracing::subscriber::with_default(lines.clone(), body);
         let lines = lines.0.lock().unwrap();

@@ -20,6 +20,7 @@ mod hanging;
 mod harness;
 mod local;
 mod log;
+mod lost_logs;
 mod machine_failures;
 mod measures;
 mod member_changes;

@@ -117,6 +117,12 @@ pub(super) fn split(bytes: &[u8], cluster: u64) -> Result<(NodeId, u8, &[u8]), I
     Ok((NodeId(u64::from_be_bytes(*from)), kind, payload))
 }
 
+/// The cluster number in a header of this version.
+pub(crate) fn cluster_of(datagram: &[u8]) -> Option<u64> {
+    let number = datagram.strip_prefix(&[VERSION])?.first_chunk()?;
+    Some(u64::from_be_bytes(*number))
+}
+
 /// Decodes one value. The limit for claimed lengths depends on the length of the payload. There are
 /// fixed steps because the limit is part of the type.
 pub(super) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Invalid> {

@@ -138,6 +138,12 @@ impl Addresses {
         ids.into_iter().filter_map(|id| self.find(id)).collect()
     }
 
+    /// The configured nodes that have an IP address.
+    pub(crate) fn configured_ips(&self) -> Vec<(NodeId, SocketAddr)> {
+        let all = self.configured.iter();
+        all.filter_map(|(id, at)| Some((*id, at.ip()?))).collect()
+    }
+
     /// The latest address of a sender that has this number and another address than the node.
     pub(crate) fn unknown_source(&self, id: NodeId) -> Option<SocketAddr> {
         self.unknown_sources.get(&id).copied()

@@ -152,15 +152,17 @@ impl UdpTransport {
         inbox: Inbox,
     ) -> Result<(Receiver, Sender, ProcessChecks), TransportError> {
         let random = self.link.system.random().map_err(no_random)?;
-        let is_first = self.link.enter(outside, "start the transport", |state| {
+        let (is_first, peers) = self.link.enter(outside, "start the transport", |state| {
             let is_first = state.started_by.is_none();
             state.started_by.get_or_insert_with(|| self.handle.clone());
-            is_first
+            state.missing.election_timeout = inbox.election_timeout();
+            (is_first, state.addresses.configured_ips())
         });
         if !is_first {
             let what = "the transport was started before: bind one transport per node";
             return Err(TransportError::new(what, None));
         }
+        self.link.check_wiring(outside, &inbox, &peers);
         let link = || self.link.clone();
         let sender = Sender {
             link: link(),

@@ -19,6 +19,7 @@ use crate::authentication::{self, RENEW, Refused};
 use crate::codec::{self, Content, Fragment, Invalid, MAX_DATAGRAM, NO_NODE, Part, Request};
 use crate::fragment::{Reassembler, Source};
 use crate::link::Link;
+use crate::link::wiring::DroppedMessages;
 use crate::locked_state::long_messages::To;
 use crate::locked_state::{TransportState, WaiterKind};
 use crate::server::{Reader, Server};
@@ -70,6 +71,7 @@ pub struct Receiver {
     /// Whether the warning about a contradictory message has been logged.
     contradicted: bool,
     wrong_keys: WrongKeys,
+    dropped: DroppedMessages,
 }
 
 impl Receiver {
@@ -89,6 +91,7 @@ impl Receiver {
             renewal: Time::ZERO,
             contradicted: false,
             wrong_keys: WrongKeys::default(),
+            dropped: DroppedMessages::default(),
         }
     }
 
@@ -294,7 +297,11 @@ impl Receiver {
             Ok(Some((sender, to, part))) => self.take_part(outside, (sender, from), to, &part),
             Err(why) => Err(why),
         };
-        handled.unwrap_or_else(|why| self.count_invalid(why, from));
+        if let Err(why) = handled {
+            self.count_invalid(why, from);
+            self.dropped
+                .inspect(outside, (&self.link, &self.inbox), datagram, from);
+        }
     }
 
     #[cold]

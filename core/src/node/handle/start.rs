@@ -7,6 +7,7 @@ use super::Node;
 use crate::lock::sync::spawn;
 use crate::lock::{Monitor, Observer};
 use crate::node::observe::log::log_start;
+use crate::node::wiring::check_storage;
 use crate::node::work::command_notes::CommandNotes;
 use crate::node::work::command_watch::CommandWatch;
 use crate::node::{
@@ -87,6 +88,7 @@ impl Node {
             return Err(ConfigError::MessagesTooSmall { max_payload }.into());
         }
         let outside = Outside::caller();
+        check_storage(&outside, config.id, storage.opened_for_node());
         let snapshots = storage.snapshot_store();
         let log_reader = snapshots.as_ref().and_then(|_| storage.log_reader());
         let mut stored = storage.load(&outside)?;
@@ -161,6 +163,7 @@ impl Node {
             monitor = monitor.observed_by(observer);
         }
         let mut threads = NodeThreads::new(monitor, config.id, Arc::new(transport));
+        threads.election_timeout = Some(config.election_timeout_max);
         threads = snapshots
             .into_iter()
             .fold(threads, NodeThreads::with_snapshot_store);

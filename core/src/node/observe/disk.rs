@@ -10,7 +10,8 @@ use std::time::Duration;
 use biglock_base::time::micros;
 use serde::{Deserialize, Serialize};
 
-use crate::raft::{NodeId, Raft, StepDowns};
+use super::lost_logs::LostLogs;
+use crate::raft::{Message, NodeId, Raft, StepDowns};
 use crate::{StorageError, Time};
 
 /// How well the disk of a node works, and which followers do not write.
@@ -95,6 +96,7 @@ pub(crate) enum DiskEvent {
     HasRoom,
     FollowerStalls(NodeId),
     FollowerRecovered(NodeId),
+    FollowerLostLog(NodeId),
 }
 
 /// An access to the disk that is in progress.
@@ -137,6 +139,7 @@ pub(crate) struct DiskWatch {
     abandoned_snapshots: u64,
     /// The followers that have stalled, and have not caught up since.
     stalled: BTreeSet<NodeId>,
+    pub(crate) lost_logs: LostLogs,
     events: Vec<DiskEvent>,
 }
 
@@ -184,6 +187,12 @@ impl DiskWatch {
     pub(crate) fn access_hangs_at(&self) -> Time {
         self.accesses
             .map_or(Time::NEVER, |(access, _)| access.hangs_at())
+    }
+
+    pub(crate) fn receives(&mut self, raft: &Raft, now: Time, message: &Message) {
+        if self.lost_logs.receives(raft, now, message) {
+            self.events.push(DiskEvent::FollowerLostLog(message.from));
+        }
     }
 
     pub(crate) fn hangs(&self) -> bool {
@@ -259,7 +268,9 @@ impl DiskWatch {
         self.stalled.retain(|&id| members.contains(id));
         for id in members.ids().filter(|&id| id != raft.id()) {
             if raft.stalled_for(id, now) >= STALLED {
-                let is_new = self.stalled.insert(id);
+                // A lost log has had its own warning.
+                let is_new =
+                    self.stalled.insert(id) && self.lost_logs.remaining(raft, id).is_none();
                 self.events
                     .extend(is_new.then_some(DiskEvent::FollowerStalls(id)));
             } else if raft.keeps_up(id, now) && self.stalled.remove(&id) {

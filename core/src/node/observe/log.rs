@@ -130,6 +130,11 @@ fn log_disk(NodeId(node): NodeId, event: &DiskEvent) {
             "{id} replies, but confirms no new entries: its disk may hang; check its status, its \
              state machine and the link to it"
         ),
+        DiskEvent::FollowerLostLog(id) => format!(
+            "{id} has returned without entries that it had confirmed, and may also have forgotten \
+             a vote: restart it with its former storage, or remove it and add it again. A \
+             `MemoryStorage` does not survive a restart, not even in a clone"
+        ),
         DiskEvent::FollowerRecovered(id) => format!("{id} confirms new entries again"),
     };
     tracing::warn!(target: "biglock::disk", node, message = %text);

@@ -72,7 +72,8 @@ impl Measures {
     }
 
     /// Notes the sender of a message if it will raise the term.
-    pub(crate) fn receives(&mut self, raft: &Raft, message: &Message) {
+    pub(crate) fn receives(&mut self, raft: &Raft, now: Time, message: &Message) {
+        self.disk.receives(raft, now, message);
         self.counts.messages_received += 1;
         if message.term > raft.term() {
             let (from, body) = (message.from, message.body.inner());

@@ -9,7 +9,7 @@ impl NodeState {
     pub fn receive(&mut self, now: Time, message: Message) {
         if self.stopped.is_none() {
             let at = self.at(now);
-            self.measures.receives(&self.raft, &message);
+            self.measures.receives(&self.raft, now, &message);
             self.raft.receive(at, message);
         }
     }

@@ -6,7 +6,7 @@ use super::NodeState;
 use crate::Time;
 use crate::compat::fields::StatusRecord;
 use crate::node::{Metrics, NoLeader, Status, StatusDetails};
-use crate::raft::{Position, RoleKind};
+use crate::raft::{Mismatch, Position, RoleKind};
 
 impl NodeState {
     /// The status without the latency of commits, and the measurements from which the caller
@@ -44,6 +44,12 @@ impl NodeState {
             lost_leader: self.measures.lost_leader(now),
             apply_blocked: self.measures.apply.blocked(now),
         };
+        for (&id, follower) in &mut status.details.followers {
+            if let Some(remaining) = self.measures.disk.lost_logs.remaining(raft, id) {
+                follower.lag = raft.log().last().index.saturating_sub(remaining);
+                status.mismatches.entry(id).or_insert(Mismatch::OtherLost);
+            }
+        }
         if let Some(why) = self.stopped().map(ToString::to_string) {
             status.transferring_to = None;
             status.details.followers.clear();

@@ -41,8 +41,17 @@ impl NodeThreads {
     ) -> (usize, Option<&'static str>) {
         // A message may be long, so it is freed without the lock.
         let mut dropped = Vec::new();
+        let mut misdelivered = None;
         self.run_section(outside, "handle a message", |section, now| {
             for message in messages {
+                let is_member = |id| section.raft.members().contains(id);
+                if message.to != self.id
+                    && [self.id, message.from, message.to]
+                        .into_iter()
+                        .all(is_member)
+                {
+                    misdelivered = Some((message.from, message.to));
+                }
                 if let Senders::Unproven = senders
                     && let Some(why) = section.raft.contradiction(&message)
                 {
@@ -53,6 +62,9 @@ impl NodeThreads {
                 }
             }
         });
+        if let Some(ends) = misdelivered {
+            self.transport_watch.misdelivered(outside, self.id, ends);
+        }
         (dropped.len(), dropped.last().map(|(why, _)| *why))
     }
 

@@ -48,6 +48,10 @@ impl Storage for RedbStorage {
         self.0.identity(outside)
     }
 
+    fn opened_for_node(&self) -> Option<NodeId> {
+        self.0.opened_for_node()
+    }
+
     fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
         self.0.snapshot_store()
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use biglock_lock::sync::JoinHandle;
 use biglock_lock::{Clock, Monitor, Outside};
-use biglock_raft::{Batch, Entry, Identity, Stored};
+use biglock_raft::{Batch, Entry, Identity, NodeId, Stored};
 
 use super::background;
 use super::error::{refused, unreadable};
@@ -170,6 +170,10 @@ impl<S: Storage> Storage for WithSnapshotFiles<S> {
 
     fn identity(&mut self, outside: &Outside) -> Result<Option<Identity>, StorageError> {
         self.storage.identity(outside)
+    }
+
+    fn opened_for_node(&self) -> Option<NodeId> {
+        self.storage.opened_for_node()
     }
 
     fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {

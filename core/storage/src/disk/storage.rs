@@ -5,7 +5,7 @@ use std::{fmt, io, mem};
 
 use biglock_lock::sync::JoinHandle;
 use biglock_lock::{Monitor, Outside};
-use biglock_raft::{Batch, Identity, Stored};
+use biglock_raft::{Batch, Identity, NodeId, Stored};
 
 use super::error::{misused, unwritable};
 use super::files::FileLock;
@@ -276,6 +276,10 @@ impl Storage for DiskStorage {
         let identity = identity::open(&*self.shared.folder, self.state.node)?;
         self.identity = Some(identity.clone());
         Ok(Some(identity))
+    }
+
+    fn opened_for_node(&self) -> Option<NodeId> {
+        Some(self.state.node)
     }
 
     fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {

@@ -126,7 +126,9 @@ impl Raft {
         })
     }
 
-    pub(crate) fn follower(&self, id: NodeId) -> Option<&Progress> {
+    /// This leader's view of another member.
+    #[doc(hidden)]
+    pub fn follower(&self, id: NodeId) -> Option<&Progress> {
         self.role.leading()?.followers.get(&id)
     }
 

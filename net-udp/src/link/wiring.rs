@@ -1,0 +1,124 @@
+//! Warns about a `UdpConfig` that does not fit its node, or those of the other nodes.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use biglock::{Inbox, NodeId, Outside, Time};
+
+use super::Link;
+use crate::codec::{self, NO_NODE};
+use crate::peers::{canonical, usable};
+
+const LOG: &str = "biglock::wiring";
+
+/// The status of the node is read at most this often, because any sender can cause that.
+const INSPECTION_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Link {
+    /// Warns about the mistakes that show without a message. `peers` are the configured ones.
+    pub(crate) fn check_wiring(
+        &self,
+        outside: &Outside,
+        inbox: &Inbox,
+        peers: &[(NodeId, SocketAddr)],
+    ) {
+        let (node, local) = (self.id.0, self.local);
+        inbox.check_transport_id(outside, self.id);
+        if self.id == NO_NODE {
+            tracing::warn!(
+                target: LOG, node,
+                "the id 0 marks a client, so other nodes drop the messages of this one: number the \
+                 nodes from 1"
+            );
+        }
+        for &(peer, address) in peers {
+            let remedy = if address.port() == 0 {
+                "use the port that `local_addr` of its transport returns"
+            } else if usable(vec![canonical(address)], canonical(local)).is_err() {
+                "use one version of IP for both, or listen on [::]"
+            } else {
+                continue;
+            };
+            tracing::warn!(target: LOG, node, "{local} cannot send to {peer} at {address}: {remedy}");
+        }
+    }
+
+    #[cold]
+    pub(super) fn warn_of_missing_address(&self, _: &Outside, member: NodeId) {
+        tracing::warn!(
+            target: LOG,
+            node = self.id.0,
+            "{member} is a member, but this node has no address of it, and has received no message \
+             from it: add it to the peers (`UdpConfig::peers`, `with_peers` or `--peers`)"
+        );
+    }
+}
+
+/// Warns once for each kind of mistake for which the messages of a member are dropped.
+#[derive(Default)]
+pub(crate) struct DroppedMessages {
+    logged: BTreeSet<Mistake>,
+    next_inspection: Time,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Mistake {
+    OtherCluster,
+    OwnId,
+    OtherReceiver,
+}
+
+impl DroppedMessages {
+    /// Inspects a datagram that the receiver has dropped.
+    #[cold]
+    pub(crate) fn inspect(
+        &mut self,
+        outside: &mut Outside,
+        (link, inbox): (&Link, &Inbox),
+        datagram: &[u8],
+        source: SocketAddr,
+    ) {
+        let Some(cluster) = codec::cluster_of(datagram) else {
+            return;
+        };
+        let Some(messages) = codec::decode_messages(datagram, cluster) else {
+            return;
+        };
+        let (me, from, to) = (link.id, messages.from, messages.to);
+        let mistake = match (cluster == link.cluster, to == me) {
+            (false, true) => Mistake::OtherCluster,
+            (true, false) if from == me => Mistake::OwnId,
+            (true, false) => Mistake::OtherReceiver,
+            _ => return,
+        };
+        if self.logged.contains(&mistake) || link.now() < self.next_inspection {
+            return;
+        }
+        self.next_inspection = link.now() + INSPECTION_INTERVAL;
+        // Messages of a former member, or for the former user of this address, are no mistake.
+        let status = inbox.status(outside);
+        let is_member = |id: &NodeId| status.members.contains(id) || status.learners.contains(id);
+        let cannot_join = status.members.is_empty() && mistake == Mistake::OtherCluster;
+        // A transport with the wrong id has had its warning.
+        if status.id != me || !(cannot_join || [me, from, to].iter().all(is_member)) {
+            return;
+        }
+        let what = match mistake {
+            Mistake::OtherCluster => format!(
+                "have the cluster number {cluster}, and this node has {}: give all nodes of a \
+                 cluster the same number",
+                link.cluster
+            ),
+            Mistake::OwnId => format!(
+                "have the id of this node: correct this node's address of {to}, or the id of the \
+                 sender's transport"
+            ),
+            Mistake::OtherReceiver => {
+                format!("are for {to}: correct its address in the peers of {from}")
+            }
+        };
+        self.logged.insert(mistake);
+        tracing::warn!(target: LOG, node = me.0, "messages from {source} are dropped, because they {what}");
+    }
+}
