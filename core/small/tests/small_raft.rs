@@ -79,9 +79,10 @@ fn bad_datagrams_are_dropped_and_the_longest_line_arrives() {
                 Clock::monotonic(),
                 socket,
             ));
-            let (timer, receiver) = (node.clone(), node.clone());
-            spawn(move |outside| timer.run_timer(outside));
-            spawn(move |outside| receiver.run_receiver(outside));
+            for (_, run) in SmallNode::THREADS {
+                let node = node.clone();
+                spawn(move |outside| run(&node, outside));
+            }
             node
         });
 

@@ -1,7 +1,7 @@
 //! Passes each step and message of small nodes to the specification, and records the diagram.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 
 use biglock::lock::Step;
 use biglock::raft::Raft;
@@ -9,6 +9,7 @@ use biglock::{Message, NodeId};
 use biglock_models::harness::Run;
 use biglock_models::history::{Event, View};
 use biglock_models::world::World;
+use biglock_small_loom::source::Source;
 use biglock_small_loom::support::{self as small, Checker};
 use biglock_spec::Watched;
 use biglock_spec::invariants::enforce;
@@ -16,6 +17,7 @@ use biglock_verify_report::diagram::FIRST_MONITOR;
 
 pub(super) struct Recorder {
     run: Arc<Run>,
+    goals: &'static [&'static str],
     facts: Mutex<Facts>,
 }
 
@@ -28,10 +30,15 @@ struct Facts {
 }
 
 impl Recorder {
-    pub(super) fn of(world: &World) -> Arc<Recorder> {
+    pub(super) fn of(world: &World, goals: &'static [&'static str]) -> Arc<Recorder> {
+        static RUNS: LazyLock<Result<(), String>> =
+            LazyLock::new(|| Source::of_node().check_threads_and_sleeps());
+        if let Err(advice) = &*RUNS {
+            panic!("{advice}");
+        }
         let (run, facts) = (world.run().clone(), Mutex::default());
         run.open();
-        Arc::new(Recorder { run, facts })
+        Arc::new(Recorder { run, goals, facts })
     }
 
     /// Fails unless the specification allows the change of this node.
@@ -76,6 +83,12 @@ impl Checker for Recorder {
 
     fn leaves_out(&self, limit: &'static str) {
         self.run.record_limit(limit);
+    }
+
+    fn lacks_room(&self) {
+        self.leaves_out("a scenario has not run: loom has no room for all threads of its nodes");
+        // The limit already says that the model has not met its cases.
+        self.goals.iter().for_each(|goal| self.reached(goal));
     }
 
     fn record(&self, thread: &'static str, event: small::Event<'_>) {

@@ -1,13 +1,15 @@
 //! Scenarios from short lists: the role of node 1, its calls, its link, and what happens around it.
 //! They assert nothing themselves. The properties in `support/properties/` judge them.
 
+use std::time::Duration;
+
 use biglock_base::codec;
 use biglock_raft::{Body, Message, NodeId, Position, Raft, Term};
 
 use self::Call::*;
 use self::Event::*;
 use self::Role::*;
-use crate::support::{Cluster, Link, Model, Network, Node};
+use crate::support::{Cluster, Link, Model, NODE_THREADS, Network, Node, ROOM};
 
 /// How node 1 begins.
 #[derive(Clone, Copy, PartialEq)]
@@ -53,6 +55,8 @@ enum Event {
     Noise,
     /// What becomes of the requests that node 1 sends from now on.
     Requests(Link),
+    /// An hour passes without a message, so that the timeout of any call expires.
+    Silence,
 }
 
 const ROLES: &[Role] = &[Follower, Candidate, Leader];
@@ -125,11 +129,6 @@ pub const RACES: Model = Model {
     },
 };
 
-#[test]
-fn races() {
-    RACES.check();
-}
-
 /// Only `cargo verify --all` runs this one.
 pub const WIDER_RACES: Model = Model {
     property: "two calls keep their promises while they race with messages and with the timer",
@@ -142,6 +141,9 @@ pub const WIDER_RACES: Model = Model {
 };
 
 fn race(cluster: &mut Cluster, role: Role, story: &[Event], calls: &[Call], has_timer: bool) {
+    if cluster.lacks_room(Cluster::threads(has_timer).count() + calls.len()) {
+        return;
+    }
     let appends = role == Leader && calls.contains(&Propose);
     let link = cluster.choose(match (story.contains(&Timeout), calls.len()) {
         (false, _) if !appends => &[Link::Down], // it sends no request
@@ -184,6 +186,14 @@ pub const HISTORIES: Model = Model {
     ],
     size: 3,
     body: |cluster| {
+        if cluster.lacks_room(NODE_THREADS + 1) {
+            return;
+        }
+        // If there is room for only one client, each gets histories of its own.
+        let (reads, writes) = match ROOM - NODE_THREADS {
+            1 => cluster.choose(&[(false, true), (true, false)]),
+            _ => (true, true),
+        };
         let role = cluster.choose(ROLES);
         let link = cluster.choose(if role == Leader { LINKS } else { &LINKS[..2] });
         let events = [(); 3].map(|()| cluster.choose(EVENTS));
@@ -191,26 +201,25 @@ pub const HISTORIES: Model = Model {
         let node = start(cluster, role, true);
         happen(cluster, &node, Requests(link));
         let (reader, writer) = (node.clone(), node.clone());
-        cluster.spawn("reader", move || while reader.next_line().is_ok() {});
-        cluster.spawn("writer", move || {
-            let mut old = Term(0);
-            while let Ok((_, term)) = writer.next_leader(old) {
-                let _ = writer.propose(LINES[term.0 as usize % 3]);
-                old = term;
-            }
-        });
+        if reads {
+            cluster.spawn("reader", move || while reader.next_line().is_ok() {});
+        }
+        if writes {
+            cluster.spawn("writer", move || {
+                let mut old = Term(0);
+                while let Ok((_, term)) = writer.next_leader(old) {
+                    let _ = writer.propose(LINES[term.0 as usize % 3]);
+                    old = term;
+                }
+            });
+        }
         cluster.settle();
-        for event in events.into_iter().chain([Heartbeat, Timeout]) {
+        for event in events.into_iter().chain([Heartbeat, Timeout, Silence]) {
             happen(cluster, &node, event);
             cluster.settle();
         }
     },
 };
-
-#[test]
-fn histories() {
-    HISTORIES.check();
-}
 
 /// Starts node 1, and lets its threads fall asleep.
 fn start(cluster: &mut Cluster, role: Role, has_timer: bool) -> Node {
@@ -271,6 +280,10 @@ fn happen(cluster: &Cluster, node: &Node, event: Event) {
         HiddenElection => campaign(&mut cluster.network(), &[2, 3]),
         Candidacy => campaign(&mut cluster.network(), &[1]),
         Noise => send_noise(&mut cluster.network()),
+        Silence => {
+            cluster.network().pass_only(|_| false);
+            node.pass(Duration::from_secs(3600));
+        }
         // Node 3 completes a majority, so node 2 would only add executions.
         Requests(link) => cluster.network().route(move |it| match it.body {
             Body::PreVoteReply { .. } | Body::VoteReply { .. } | Body::AppendReply { .. } => {
@@ -330,6 +343,7 @@ impl Event {
             Election => "another node campaigns",
             HiddenElection => "another node campaigns, and node 1 hears nothing",
             Candidacy => "another node campaigns, and reaches only node 1",
+            Silence => "an hour passes, and all messages are lost",
             Noise => "three bad datagrams arrive",
             Requests(Link::Up) => "the requests of node 1 reach node 3",
             Requests(Link::OneWay) => "the requests of node 1 reach node 3, whose replies are lost",

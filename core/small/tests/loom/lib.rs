@@ -6,25 +6,21 @@
 //!
 //! | file | content |
 //! |---|---|
+//! | `lecture.rs` | the lecture's election under plain loom, without any other file |
 //! | `two_nodes.rs` | two whole nodes elect a leader, and commit a line |
 //! | `one_node.rs` | one whole node in chosen situations |
 //! | `generated.rs` | one whole node in each combination of roles, calls and events |
 //! | `support/network.rs` | the fake network, with the plain nodes |
 //! | `support/properties/` | what must hold in every model, besides its own assertions |
+//! | `source.rs` | finds the sections of `small_raft.rs`, and what loom cannot run there |
+//! | `verdict/` | the program that lists and runs the tests, with those of figure 2 |
 
 #[cfg(biglock_loom)]
 pub mod generated;
 #[cfg(biglock_loom)]
 pub mod one_node;
+pub mod source;
 #[cfg(biglock_loom)]
 pub mod support;
 #[cfg(biglock_loom)]
 pub mod two_nodes;
-
-/// Without this test, a build without loom would pass with no test at all.
-#[cfg(not(biglock_loom))]
-#[test]
-#[ignore = "run `cargo verify-small`"]
-fn the_build_has_loom() {
-    panic!("`--cfg biglock_loom` is missing: unset RUSTFLAGS, which replaces the alias's flags");
-}

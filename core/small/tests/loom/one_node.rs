@@ -1,9 +1,12 @@
 //! Node 1 is whole, and the others are plain. Most of these searches include the shutdown.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
 use biglock_raft::{Body, Entry, Message, NodeId, Payload, ProposalRefused, Raft, Term};
 use biglock_small::Error;
 
-use crate::support::Model;
+use crate::support::{Model, NODE_THREADS};
 
 /// Whether this asks one of these nodes for its vote. If the node begins with a pre-vote, one
 /// answer to that is enough.
@@ -41,11 +44,6 @@ pub const ELECTION: Model = Model {
     },
 };
 
-#[test]
-fn election() {
-    ELECTION.check();
-}
-
 /// Node 2 votes for node 1. Then node 3 wins term 2, while node 1 may still count.
 pub const NEWER_TERM: Model = Model {
     property: "a candidate does not lead with the votes of a term that has passed",
@@ -67,11 +65,6 @@ pub const NEWER_TERM: Model = Model {
         });
     },
 };
-
-#[test]
-fn newer_term() {
-    NEWER_TERM.check();
-}
 
 /// The first request is lost. The client moves the clock.
 pub const TIMEOUTS: Model = Model {
@@ -97,11 +90,6 @@ pub const TIMEOUTS: Model = Model {
     },
 };
 
-#[test]
-fn timeouts() {
-    TIMEOUTS.check();
-}
-
 /// The clock moves before or after the timer has fallen asleep.
 pub const HEARTBEAT: Model = Model {
     property: "a leader's timer wakes for its heartbeats",
@@ -120,11 +108,6 @@ pub const HEARTBEAT: Model = Model {
     },
 };
 
-#[test]
-fn heartbeat() {
-    HEARTBEAT.check();
-}
-
 /// Node 2 completes the majority.
 pub const COMMIT: Model = Model {
     property: "a line that a majority has is committed, and its client wakes",
@@ -142,11 +125,6 @@ pub const COMMIT: Model = Model {
         });
     },
 };
-
-#[test]
-fn commit() {
-    COMMIT.check();
-}
 
 /// Node 1 still leads term 1, and its entries are lost. Node 3 has committed an entry of term 2.
 pub const LOST_LINE: Model = Model {
@@ -176,17 +154,15 @@ pub const LOST_LINE: Model = Model {
     },
 };
 
-#[test]
-fn lost_line() {
-    LOST_LINE.check();
-}
-
 /// No message arrives, so only the stop ends a wait.
 pub const STOP: Model = Model {
     property: "a stop at any moment ends both threads and every call",
     goals: &["the stop wakes a caller"],
     size: 3,
     body: |cluster| {
+        if cluster.lacks_room(NODE_THREADS + 1) {
+            return;
+        }
         let call = cluster.choose(&["next_line", "next_leader", "propose"]);
         if call == "propose" {
             cluster.network().campaign(1, &[2, 3]);
@@ -210,11 +186,6 @@ pub const STOP: Model = Model {
     },
 };
 
-#[test]
-fn stop() {
-    STOP.check();
-}
-
 /// No datagram ever arrives.
 pub const ALONE: Model = Model {
     property: "the only member of a cluster elects itself, and commits",
@@ -232,11 +203,6 @@ pub const ALONE: Model = Model {
         });
     },
 };
-
-#[test]
-fn alone() {
-    ALONE.check();
-}
 
 /// The line leaves in a datagram if node 1 leads, and otherwise arrives in one.
 pub const LONG_LINE: Model = Model {
@@ -269,11 +235,6 @@ pub const LONG_LINE: Model = Model {
     },
 };
 
-#[test]
-fn long_line() {
-    LONG_LINE.check();
-}
-
 /// Node 1 has missed more lines than fit into a message.
 pub const BACKLOG: Model = Model {
     property: "a follower catches up, with as many lines as a message can hold",
@@ -291,11 +252,6 @@ pub const BACKLOG: Model = Model {
         cluster.search(|| node.stop());
     },
 };
-
-#[test]
-fn backlog() {
-    BACKLOG.check();
-}
 
 /// Each heartbeat arrives just in time. The last one races with the timer.
 pub const FOLLOWER: Model = Model {
@@ -325,12 +281,38 @@ pub const FOLLOWER: Model = Model {
         );
 
         cluster.network().step(3, &[1], Raft::heartbeat);
-        node.time_out();
+        // This also ends the sleep of a timer that polls.
+        node.pass(2 * node.settings().election_timeout_max);
         cluster.search(|| node.stop());
     },
 };
 
-#[test]
-fn follower() {
-    FOLLOWER.check();
-}
+/// A thread sleeps in a loop, as the ticker of the labs does.
+pub const SLEEP: Model = Model {
+    property: "a sleep ends when its time has passed or the node stops, and not before",
+    goals: &[],
+    size: 3,
+    body: |cluster| {
+        if cluster.lacks_room(NODE_THREADS + 1) {
+            return;
+        }
+        let node = cluster.start_without_timer(1);
+        let (duration, sleeps) = (node.settings().heartbeat / 3, Arc::new(AtomicU32::new(0)));
+        let (same, counter) = (node.clone(), sleeps.clone());
+        cluster.spawn("sleeper", move || {
+            while same.sleep(duration).is_ok() {
+                counter.fetch_add(1, Relaxed);
+            }
+        });
+        cluster.settle();
+        node.pass(duration);
+        cluster.settle();
+        assert_eq!(sleeps.load(Relaxed), 1, "one sleep has ended by now");
+
+        cluster.search(|| {
+            node.disturb();
+            node.pass(duration);
+            node.stop();
+        });
+    },
+};

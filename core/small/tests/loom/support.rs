@@ -4,11 +4,7 @@ mod cluster;
 mod network;
 mod node;
 mod properties;
-#[cfg(test)]
-mod search;
 mod threads;
-#[cfg(test)]
-mod trace;
 mod watch;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,9 +13,10 @@ use biglock_lock::Step;
 use biglock_raft::{Message, NodeId, Raft};
 use biglock_small::State;
 
-pub(crate) use self::cluster::Cluster;
+pub(crate) use self::cluster::{Cluster, NODE_THREADS, ROOM};
 pub(crate) use self::network::{Link, Network};
 pub(crate) use self::node::Node;
+pub use self::properties::View;
 
 /// A program for loom.
 pub struct Model {
@@ -42,7 +39,7 @@ impl Model {
     }
 }
 
-/// The program that runs a model: `search.rs` for these tests, or `cargo verify`.
+/// The program that runs a model: `verdict/` for these tests, or `cargo verify`.
 pub trait Checker: Send + Sync {
     /// Returns a number below `options`. Each combination of choices gets a search of its own.
     fn choose(&self, options: usize) -> usize;
@@ -50,6 +47,8 @@ pub trait Checker: Send + Sync {
     fn reached(&self, goal: &'static str);
     /// A part of this execution runs in one order only. `limit` states which.
     fn leaves_out(&self, limit: &'static str);
+    /// This scenario does not run, because loom has no room for all threads of its nodes.
+    fn lacks_room(&self);
     /// Receives each event before the properties judge it.
     fn record(&self, thread: &'static str, event: Event<'_>);
 }
@@ -85,6 +84,6 @@ pub enum Event<'a> {
 }
 
 /// Loom does not see these locks. It runs one thread at a time, and no switch happens inside them.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,6 +1,6 @@
 //! One execution: its nodes, its threads, and the part of it that loom searches.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 
 use biglock_lock::{Clock, Outside, sync};
 use biglock_raft::NodeId;
@@ -16,8 +16,17 @@ const AT_REST: &str =
 const NO_SEARCH: &str =
     "the threads of a small node run in one order, until all sleep after each event";
 
-/// The names of the timers and receivers of the first and the second whole node.
-const THREADS: [[&str; 2]; 2] = [["timer", "receiver"], ["timer 2", "receiver 2"]];
+/// Loom has room for this many threads besides the main one.
+pub(crate) const ROOM: usize = 4;
+
+/// The number of threads of a whole node.
+pub(crate) const NODE_THREADS: usize = SmallNode::THREADS.len();
+
+/// The names of the threads of the second whole node.
+static SECOND_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let threads = SmallNode::THREADS.iter();
+    threads.map(|(name, _)| format!("{name} 2")).collect()
+});
 
 pub(crate) struct Cluster {
     size: u64,
@@ -56,20 +65,42 @@ impl Cluster {
         locked(&self.network)
     }
 
-    /// Makes a plain node whole, with its timer and its receiver.
-    pub(crate) fn start(&mut self, id: u64) -> Node {
-        let [timer, receiver] = THREADS[self.nodes.len()];
-        let node = self.create(id);
-        self.spawn_loop(timer, &node, SmallNode::run_timer);
-        self.spawn_loop(receiver, &node, SmallNode::run_receiver);
-        node
+    /// Whether loom has no room for so many threads. Then the model must return, and the verdict
+    /// says that it has not run.
+    pub(crate) fn lacks_room(&self, threads: usize) -> bool {
+        if threads > ROOM {
+            self.watch.checker.lacks_room();
+        }
+        threads > ROOM
     }
 
-    /// The same where no time passes. A timer would only wake and sleep, in many orders.
+    /// The positions in `SmallNode::THREADS` of the threads that a whole node gets.
+    pub(crate) fn threads(has_timer: bool) -> impl Iterator<Item = usize> {
+        (0..NODE_THREADS).filter(move |&at| has_timer || SmallNode::THREADS[at].0 != "timer")
+    }
+
+    /// Makes a plain node whole, with all its threads.
+    pub(crate) fn start(&mut self, id: u64) -> Node {
+        self.start_threads(id, true)
+    }
+
+    /// The same where no timeout passes. The timer would only wake and sleep, in many orders.
     pub(crate) fn start_without_timer(&mut self, id: u64) -> Node {
-        let [_, receiver] = THREADS[self.nodes.len()];
+        self.start_threads(id, false)
+    }
+
+    fn start_threads(&mut self, id: u64, has_timer: bool) -> Node {
+        let is_first = self.nodes.is_empty();
         let node = self.create(id);
-        self.spawn_loop(receiver, &node, SmallNode::run_receiver);
+        for position in Cluster::threads(has_timer) {
+            let (name, run) = SmallNode::THREADS[position];
+            let name = if is_first {
+                name
+            } else {
+                &SECOND_NAMES[position]
+            };
+            self.spawn_loop(name, &node, run);
+        }
         node
     }
 
@@ -102,7 +133,7 @@ impl Cluster {
         });
     }
 
-    /// Adds a thread, which runs from the next `settle` or `search` on. Loom has room for four.
+    /// Adds a thread, which runs from the next `settle` or `search` on.
     pub(crate) fn spawn<T>(&self, name: &'static str, body: impl FnOnce() -> T + Send + 'static) {
         let watch = self.watch.clone();
         watch.threads.add(name);
@@ -118,6 +149,7 @@ impl Cluster {
     /// Runs the threads until all sleep: in one order, unless this ends a `search`.
     pub(crate) fn settle(&self) {
         let threads = &self.watch.threads;
+        self.watch.prepare_rest(threads.current());
         threads.await_rest();
         for node in self.nodes.iter().filter(|node| !node.view().is_stopped) {
             let (monitor, outside) = (&node.inner().monitor, &mut Outside::claim(GATE));
@@ -160,7 +192,7 @@ impl Cluster {
 
     /// Takes the lines that are left, and stops the nodes.
     pub(super) fn shut_down(&self) {
-        if !self.has_searched {
+        if !self.has_searched && !self.nodes.is_empty() {
             self.watch.checker.leaves_out(NO_SEARCH);
         }
         for node in self.nodes.iter().filter(|node| !node.view().is_stopped) {

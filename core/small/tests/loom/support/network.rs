@@ -140,7 +140,7 @@ impl Network {
 
     /// Puts a datagram into the socket of a whole node.
     pub(crate) fn put(&mut self, to: NodeId, datagram: Vec<u8>) {
-        let inbox = self.inboxes.get_mut(&to).expect("a whole node");
+        let inbox = self.inbox(to);
         let Some((name, receiver, place)) = inbox.receivers.pop_front() else {
             return inbox.datagrams.push_back(datagram);
         };
@@ -151,8 +151,12 @@ impl Network {
 
     /// Drops the oldest datagram in the socket of a whole node.
     pub(crate) fn lose_datagram(&mut self, id: u64) {
-        let inbox = self.inboxes.get_mut(&NodeId(id)).expect("a whole node");
+        let inbox = self.inbox(NodeId(id));
         inbox.datagrams.pop_front().expect("a datagram");
+    }
+
+    fn inbox(&mut self, id: NodeId) -> &mut Inbox {
+        self.inboxes.get_mut(&id).expect("a whole node")
     }
 
     fn deliver(&mut self, message: Message) {
@@ -222,21 +226,36 @@ impl Socket for FakeSocket {
     }
 
     fn receive(&self, _: &Outside) -> Vec<u8> {
+        loop {
+            let queued = locked(&self.network).inbox(self.id).datagrams.pop_front();
+            if let Some(datagram) = queued.or_else(|| self.await_datagram()) {
+                self.watch.receives(self.id, &datagram);
+                return datagram;
+            }
+        }
+    }
+}
+
+impl FakeSocket {
+    /// Returns `None` if the thread was needed to move a clock: see `Watch::prepare_rest`.
+    fn await_datagram(&self) -> Option<Vec<u8>> {
+        let (name, place) = (self.watch.threads.current(), Place::default());
+        if self.watch.lets_time_pass(name) {
+            return None;
+        }
         let mut network = locked(&self.network);
-        let inbox = network.inboxes.get_mut(&self.id).expect("a whole node");
-        let datagram = inbox.datagrams.pop_front().unwrap_or_else(|| {
-            let place = Place::default();
-            let name = self.watch.threads.current();
-            let inbox = network.inboxes.get_mut(&self.id).expect("a whole node");
-            let receiver = (name, thread::current(), place.clone());
-            inbox.receivers.push_back(receiver);
-            drop(network);
-            self.watch.awaits_datagram(self.id);
-            thread::park();
+        let receivers = &mut network.inbox(self.id).receivers;
+        receivers.push_back((name, thread::current(), place.clone()));
+        drop(network);
+        self.watch.awaits_datagram(self.id);
+        thread::park();
+        if place.get().is_some() {
             self.watch.wakes_with_datagram(self.id);
-            place.get().expect("only a sender wakes it").clone()
-        });
-        self.watch.receives(self.id, &datagram);
-        datagram
+        } else {
+            let mut network = locked(&self.network);
+            let receivers = &mut network.inbox(self.id).receivers;
+            receivers.retain(|(other, ..)| *other != name);
+        }
+        place.get().cloned()
     }
 }

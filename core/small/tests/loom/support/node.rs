@@ -21,6 +21,7 @@ pub(crate) struct Node {
 impl Node {
     pub(super) fn new(id: NodeId, node: SmallNode, watch: Arc<Watch>) -> Node {
         let node = Arc::new(node);
+        watch.add_clock(id, &node);
         Node { id, node, watch }
     }
 
@@ -49,6 +50,14 @@ impl Node {
         let thread = self.begin(Call::Stop);
         self.node.stop(&mut Outside::claim(thread));
         self.judge(|it| it.calls.stop_returns(thread));
+    }
+
+    pub(crate) fn sleep(&self, duration: Duration) -> Result<(), Error> {
+        let end = self.now() + duration;
+        self.node.sleep(&mut self.outside(), duration)?;
+        let now = self.now();
+        assert!(now >= end, "a sleep until {end:?} ends at {now:?}");
+        Ok(())
     }
 
     /// Does what the monitor does after a panic in a section.

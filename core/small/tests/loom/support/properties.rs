@@ -1,12 +1,14 @@
 //! What must hold for each whole node, in every execution of every model.
 //!
 //! The properties see the `Raft` value whenever a thread takes or releases the lock, each datagram,
-//! and each call. They use no name of a section or a wait, and take all times from the settings.
+//! and each call. They know only the section "sleep" by name, and take all times from the settings.
 //! A node is *at rest* when all threads sleep: whatever it has not done by then, it has forgotten.
 
 mod agreement;
 mod calls;
 mod messages;
+mod polling;
+mod queued;
 mod timing;
 
 use std::sync::Arc;
@@ -20,12 +22,14 @@ pub(super) use self::agreement::Agreement;
 pub(super) use self::calls::Call;
 use self::calls::Calls;
 use self::messages::Messages;
+use self::polling::Polling;
+use self::queued::Queued;
 pub(super) use self::timing::MARGIN;
 use super::Checker;
 
 /// The part of a node's state that the properties compare.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) struct View {
+pub struct View {
     pub(crate) term: Term,
     pub(crate) vote: Option<NodeId>,
     pub(crate) role: RoleKind,
@@ -41,7 +45,8 @@ pub(crate) struct View {
 }
 
 impl View {
-    pub(super) fn of(State { raft, stopped, .. }: &State) -> View {
+    /// The view of this state.
+    pub fn of(State { raft, stopped, .. }: &State) -> View {
         let HardState { term, voted_for } = raft.hard_state();
         let (standing, tally) = (raft.standing(), raft.role().tally());
         View {
@@ -58,6 +63,20 @@ impl View {
             repetition_due: tally.filter(|_| standing.is_none()).map(|it| it.ask_again),
             heartbeat_due: raft.heartbeat_due(),
         }
+    }
+
+    /// The differences from an earlier view, for the report of a failure.
+    pub fn changes_since(&self, before: &View) -> Vec<String> {
+        let View { last, commit, .. } = self;
+        let facts = [
+            (before.term != self.term, self.term.to_string()),
+            (before.role != self.role, self.role.to_string()),
+            (before.last != *last, format!("log up to {}", last.index)),
+            (before.commit != *commit, format!("commit {commit}")),
+            (before.is_stopped != self.is_stopped, "stopped".into()),
+        ];
+        let changed = facts.into_iter().filter(|(has_changed, _)| *has_changed);
+        changed.map(|(_, fact)| fact).collect()
     }
 
     /// When the timer must act next.
@@ -96,6 +115,8 @@ impl Change<'_> {
 pub(super) struct Properties {
     pub(super) calls: Calls,
     messages: Messages,
+    queued: Queued,
+    polling: Polling,
     settings: Settings,
     clock: Clock,
     checker: Arc<dyn Checker>,
@@ -113,6 +134,8 @@ impl Properties {
         Properties {
             calls: Calls::new(&state.raft, checker.clone()),
             messages: Messages::default(),
+            queued: Queued::default(),
+            polling: Polling::default(),
             settings,
             clock,
             checker,
@@ -138,13 +161,27 @@ impl Properties {
         self.holder == Some(thread)
     }
 
+    pub(super) fn wants(&self, thread: &'static str, section: &str) {
+        assert!(
+            !self.is_held_by(thread),
+            "deadlock: {thread} holds the lock, and requests it again to {section}. Move that call \
+             out of the section, and pass it the thread's own `outside` (rule 4)"
+        );
+    }
+
     pub(super) fn locks(&mut self, thread: &'static str, step: Step, state: &State) {
         self.holder = Some(thread);
         self.is_too_late = step == Step::Entered && state.stopped;
         self.messages.locks(thread, &state.raft, self.clock.now());
     }
 
-    pub(super) fn unlocks(&mut self, thread: &'static str, step: Step, state: &State) {
+    pub(super) fn unlocks(
+        &mut self,
+        thread: &'static str,
+        section: &str,
+        step: Step,
+        state: &State,
+    ) {
         let (before, after) = (self.view, View::of(state));
         (self.holder, self.view) = (None, after);
         let is_right = !self.is_too_late || after == before;
@@ -156,7 +193,9 @@ impl Properties {
             after,
             raft: &state.raft,
         };
-        timing::check_change(&change, &self.settings);
+        self.polling.unlocks(thread, section, step);
+        timing::check_change(&change, &self.settings, self.polling.has_slept(thread));
+        self.queued.learn(&state.raft);
         self.messages.changed(&change);
         self.calls.changed(&change, matches!(step, Step::Waits(_)));
         self.record_goals(&change);
@@ -165,18 +204,45 @@ impl Properties {
     pub(super) fn sends(&mut self, thread: &'static str, to: NodeId, message: Option<&Message>) {
         let holds = self.is_held_by(thread);
         assert!(!holds, "{thread} sends while it holds the lock (rule 4)");
-        message.inspect(|message| self.messages.sends(to, message));
+        if let Some(message) = message {
+            self.queued.check(thread, self.settings.id, message);
+            self.messages.sends(to, message);
+        }
     }
 
     pub(super) fn receives(&mut self, thread: &'static str, message: Option<Message>) {
         self.messages.receives(thread, message);
     }
 
-    pub(super) fn at_rest(&self) {
-        self.calls.at_rest();
+    /// Whether work is left, which a thread may still do in time after its sleep.
+    pub(super) fn needs_time(&mut self) -> bool {
+        if !self.polling.is_used() || !self.is_free() {
+            return false;
+        }
+        if self.check_all_is_done().is_ok() {
+            self.polling.has_caught_up();
+            return false;
+        }
+        self.polling.may_take_longer(self.view.role, &self.settings)
+    }
+
+    /// The time to which the clock of such a node moves next.
+    pub(super) fn grant_time(&mut self) -> Time {
+        self.clock.now() + self.polling.grant_time(&self.settings)
+    }
+
+    fn check_all_is_done(&self) -> Result<(), String> {
+        self.calls.at_rest()?;
         if !self.view.is_stopped {
-            timing::at_rest(&self.view, self.clock.now());
-            self.messages.at_rest(&self.view);
+            timing::at_rest(&self.view, self.clock.now())?;
+            self.messages.at_rest(&self.view)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn at_rest(&self) {
+        if let Err(forgotten) = self.check_all_is_done() {
+            panic!("{forgotten}");
         }
     }
 

@@ -4,9 +4,9 @@ use std::sync::Mutex;
 
 use biglock_lock::sync;
 use biglock_raft::NodeId;
-use loom::thread::{self, Thread, ThreadId};
+use loom::thread::{self, Thread};
 
-use super::locked;
+use super::{ROOM, locked};
 
 /// The name of the main thread.
 const MAIN: &str = "client";
@@ -26,7 +26,7 @@ pub(super) enum Activity {
 struct Row {
     name: &'static str,
     /// `None` until it starts.
-    id: Option<ThreadId>,
+    thread: Option<Thread>,
     activity: Activity,
 }
 
@@ -47,24 +47,38 @@ impl Threads {
 
     /// Adds a thread that is about to be spawned.
     pub(super) fn add(&self, name: &'static str) {
-        let (id, activity) = (None, Activity::Runs);
+        let (thread, activity) = (None, Activity::Runs);
         let mut rows = locked(&self.rows);
-        assert!(rows.iter().all(|row| row.name != name), "a name is taken");
-        rows.push(Row { name, id, activity });
+        assert!(
+            rows.iter().all(|row| row.name != name),
+            "two threads have the name {name:?}: choose another one in `SmallNode::THREADS`"
+        );
+        assert!(
+            rows.len() <= ROOM,
+            "loom has room for {ROOM} threads besides the client, so it cannot run {name:?}: merge \
+             two threads of `SmallNode::THREADS`"
+        );
+        rows.push(Row {
+            name,
+            thread,
+            activity,
+        });
     }
 
     /// The current thread is the one with this name.
     pub(super) fn starts(&self, name: &'static str) {
         let mut rows = locked(&self.rows);
         let row = rows.iter_mut().find(|row| row.name == name);
-        row.expect("it was added").id = Some(thread::current().id());
+        row.expect("it was added").thread = Some(thread::current());
     }
 
     /// The name of the current thread. That of an `Outside` may be any other.
     pub(super) fn current(&self) -> &'static str {
         let id = Some(thread::current().id());
         let rows = locked(&self.rows);
-        let row = rows.iter().find(|row| row.id == id);
+        let row = rows
+            .iter()
+            .find(|row| row.thread.as_ref().map(Thread::id) == id);
         row.expect("the model has spawned it").name
     }
 
@@ -91,6 +105,22 @@ impl Threads {
                 row.activity = Activity::Runs;
             }
         }
+    }
+
+    /// Wakes a thread that waits for a datagram, if there is one, and gives it none.
+    pub(super) fn wake_receiver(&self) {
+        let mut rows = locked(&self.rows);
+        let is_receiver = |row: &&mut Row| row.activity == Activity::AwaitsDatagram;
+        if let Some(row) = rows.iter_mut().find(is_receiver) {
+            row.activity = Activity::Runs;
+            row.thread.as_ref().expect("it has started").unpark();
+        }
+    }
+
+    /// Whether no other thread runs, not even the main one.
+    pub(super) fn runs_alone(&self, name: &'static str) -> bool {
+        let is_other = |row: &Row| row.activity == Activity::Runs && row.name != name;
+        !locked(&self.rows).iter().any(is_other)
     }
 
     /// The first thread besides the main one with such an activity.

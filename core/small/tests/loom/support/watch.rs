@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use biglock_base::codec;
-use biglock_lock::{Clock, Observer, Step, sync};
+use biglock_lock::{Clock, Observer, Outside, Step, sync};
 use biglock_raft::{Message, NodeId, Raft};
-use biglock_small::State;
+use biglock_small::{SmallNode, State};
 
 use super::properties::{Agreement, Properties};
 use super::threads::{Activity, Threads};
@@ -21,6 +21,8 @@ pub(super) struct Watch {
     pub(super) threads: Threads,
     agreement: Mutex<Agreement>,
     nodes: Mutex<BTreeMap<NodeId, Properties>>,
+    /// The whole nodes, to move their clocks.
+    clocks: Mutex<BTreeMap<NodeId, Weak<SmallNode>>>,
     /// Whether the search pauses until the current thread has its lock.
     skips_switch: AtomicBool,
 }
@@ -32,6 +34,7 @@ impl Watch {
             threads: Threads::new(),
             agreement: Mutex::default(),
             nodes: Mutex::default(),
+            clocks: Mutex::default(),
             skips_switch: AtomicBool::new(false),
         }
     }
@@ -42,6 +45,10 @@ impl Watch {
         let properties = Properties::new(state, clock, self.checker.clone());
         locked(&self.nodes).insert(node, properties);
         Arc::new(LockWatch { node, watch })
+    }
+
+    pub(super) fn add_clock(&self, id: NodeId, node: &Arc<SmallNode>) {
+        locked(&self.clocks).insert(id, Arc::downgrade(node));
     }
 
     /// Runs `judge` on the properties of a whole node.
@@ -111,9 +118,40 @@ impl Watch {
 
     /// A thread is about to sleep or end. A broken property explains more than a deadlock does.
     pub(super) fn rests(&self, thread: &'static str, activity: Activity) {
+        self.prepare_rest(thread);
         if self.threads.set(thread, activity) {
             locked(&self.nodes).values().for_each(Properties::at_rest);
         }
+    }
+
+    /// A node that polls does its work only after a sleep, so time must pass before it is at rest.
+    /// An idle receiver moves the clock: `thread` may hold the lock, the main thread may be in a
+    /// call, and loom has no room for a further thread.
+    pub(super) fn prepare_rest(&self, thread: &'static str) {
+        if self.node_that_needs_time(thread).is_some() {
+            self.threads.wake_receiver();
+        }
+    }
+
+    /// Moves the clock of such a node by one step. Returns whether there was one.
+    pub(super) fn lets_time_pass(&self, thread: &'static str) -> bool {
+        let Some(id) = self.node_that_needs_time(thread) else {
+            return false;
+        };
+        self.record(Event::Note("time passes, because a thread is in `sleep`"));
+        let node = locked(&self.clocks)[&id].upgrade().expect("it has threads");
+        let time = self.judge(id, Properties::grant_time);
+        node.monitor.tick(&mut Outside::claim(GATE), time);
+        true
+    }
+
+    fn node_that_needs_time(&self, thread: &'static str) -> Option<NodeId> {
+        if !self.threads.runs_alone(thread) {
+            return None;
+        }
+        let mut nodes = locked(&self.nodes);
+        let mut nodes = nodes.iter_mut();
+        nodes.find_map(|(id, it)| it.needs_time().then_some(*id))
     }
 }
 
@@ -144,12 +182,13 @@ impl Observer<State> for LockWatch {
             state,
         });
         match (step, state) {
+            (Step::Wants, _) => watch.judge(node, |it| it.wants(thread, section)),
             (Step::Entered | Step::Woke, Some(state)) => {
                 watch.judge(node, |it| it.locks(thread, step, state));
             }
             (Step::Waits(_) | Step::Left(_), Some(state)) => {
                 locked(&watch.agreement).check(&state.raft);
-                watch.judge(node, |it| it.unlocks(thread, step, state));
+                watch.judge(node, |it| it.unlocks(thread, section, step, state));
             }
             _ => {}
         }

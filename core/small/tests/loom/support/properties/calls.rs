@@ -75,6 +75,9 @@ impl Calls {
         let is_too_long = matches!(&pending.call, Call::Propose(it) if it.len() > self.max_line);
         let goal = match (result, outcome) {
             (Err(Error::Stopped), _) => return,
+            // It may take the place of either error, so the model has met that case.
+            (Err(why), Some(_)) if !is_known(why) => "lost",
+            (Err(why), None) if !is_known(why) => "refused",
             (Ok(()), Some(Some(true))) => "committed",
             (Ok(()), Some(None)) => panic!("propose reports a commit before the node knows of one"),
             (Ok(()), _) => panic!("propose reports a commit, but no majority has the line"),
@@ -149,7 +152,10 @@ impl Calls {
                     self.checker.reached("the stop wakes a caller");
                 }
             }
-            Err(why) => assert!(name == "propose", "{name} returns {why:?}"),
+            Err(why) => assert!(
+                name == "propose" || !is_known(why),
+                "{name} returns {why:?}"
+            ),
             Ok(_) => {}
         }
         pending
@@ -191,7 +197,7 @@ impl Calls {
         self.pending.insert(thread, pending);
     }
 
-    pub(super) fn at_rest(&self) {
+    pub(super) fn at_rest(&self) -> Result<(), String> {
         for (thread, Pending { call, entry, .. }) in &self.pending {
             let (name, cause) = match (call, entry.map(|entry| self.is_committed(entry))) {
                 (Call::Stop, _) => ("stop", "it needs only the lock"),
@@ -207,8 +213,9 @@ impl Calls {
                 }
                 _ => continue,
             };
-            panic!("{thread} still sleeps in {name}, although {cause}");
+            return Err(format!("{thread} still sleeps in {name}, although {cause}"));
         }
+        Ok(())
     }
 
     /// `None` while that is open. Terms never decrease along a log, so a committed entry of a later
@@ -228,6 +235,11 @@ impl Calls {
         self.led_term = raft.leader().map(|_| raft.term());
         self.leaders.extend(raft.leader().zip(self.led_term));
     }
+}
+
+/// An error that an edit has added, such as a timeout, promises nothing.
+fn is_known(error: &Error) -> bool {
+    matches!(error, Error::Stopped | Error::Refused(_) | Error::Lost)
 }
 
 fn line_at(raft: &Raft, index: u64) -> Option<String> {

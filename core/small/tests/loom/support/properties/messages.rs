@@ -14,7 +14,8 @@ pub(super) struct Messages {
     received: BTreeMap<&'static str, Option<Message>>,
     /// Whether the current section handles a datagram that no correct node can have sent.
     must_drop: bool,
-    /// The receiver and the kind of each message that the node still has to send.
+    /// The receiver and the kind of each message that the node still has to send. A new term voids
+    /// them, as it does in `Raft`.
     owed: BTreeSet<(NodeId, &'static str)>,
     /// The term and the commit index that the messages so far have brought.
     term: Term,
@@ -36,6 +37,9 @@ impl Messages {
             let mut copy = raft.clone();
             flush(&mut copy);
             copy.receive(StepContext { now, random: 0 }, message);
+            if copy.term() > raft.term() {
+                self.owed.clear();
+            }
             for reply in flush(&mut copy) {
                 self.owed.insert((reply.to, reply.body.name()));
             }
@@ -55,6 +59,9 @@ impl Messages {
             RoleKind::PreCandidate => "PreVote",
             _ => "RequestVote",
         };
+        if change.after.term > change.before.term {
+            self.owed.clear();
+        }
         let (raft, tally) = (change.raft, change.raft.role().tally());
         let has_answered =
             |id| tally.is_some_and(|it| it.granted.contains(&id) || it.refused.contains_key(&id));
@@ -70,17 +77,21 @@ impl Messages {
         self.owed.remove(&(to, message.body.name()));
     }
 
-    pub(super) fn at_rest(&self, view: &View) {
+    pub(super) fn at_rest(&self, view: &View) -> Result<(), String> {
         if let Some((to, kind)) = self.owed.first() {
-            panic!(
+            return Err(format!(
                 "all threads sleep, but {to} has got no {kind}: the node has dropped that, or \
                  the message that causes it"
-            );
+            ));
         }
-        let is_handled = view.term >= self.term && view.commit >= self.commit;
-        assert!(is_handled, "the node has not passed a message to `Raft`");
-        if let Some(message) = self.received.values().flatten().next() {
-            panic!("the node has received {message}, but has not handled it");
+        if view.term < self.term || view.commit < self.commit {
+            return Err("the node has not passed a message to `Raft`".into());
+        }
+        match self.received.values().flatten().next() {
+            Some(it) => Err(format!(
+                "the node has received {it}, but has not handled it"
+            )),
+            None => Ok(()),
         }
     }
 }

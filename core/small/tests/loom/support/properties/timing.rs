@@ -19,7 +19,8 @@ pub(super) fn check_settings(settings: &Settings) {
     );
 }
 
-pub(super) fn check_change(change: &Change<'_>, settings: &Settings) {
+/// `polls` is whether the thread uses `sleep`.
+pub(super) fn check_change(change: &Change<'_>, settings: &Settings, polls: bool) {
     let Change {
         thread,
         now,
@@ -36,9 +37,11 @@ pub(super) fn check_change(change: &Change<'_>, settings: &Settings) {
     {
         panic!("{thread} campaigns at {now:?}, but the election timeout ends at {due:?}");
     }
-    // Another thread may add a round, for example to announce a commit.
+    // Another thread may add a round, for example to announce a commit. A timer that polls may
+    // send one after each sleep.
     if change.sends_heartbeats()
         && thread.starts_with("timer")
+        && !polls
         && let Some(due) = is_early(before.heartbeat_due)
     {
         panic!("{thread} sends heartbeats at {now:?}, but they are due at {due:?}");
@@ -64,11 +67,10 @@ pub(super) fn check_change(change: &Change<'_>, settings: &Settings) {
     check("its next vote requests", old, new, interval, interval);
 }
 
-pub(super) fn at_rest(view: &View, now: Time) {
-    assert!(
-        view.standing != Some(Verdict::Won),
-        "a candidate has a majority, but no thread counts the votes"
-    );
+pub(super) fn at_rest(view: &View, now: Time) -> Result<(), String> {
+    if view.standing == Some(Verdict::Won) {
+        return Err("a candidate has a majority, but no thread counts the votes".into());
+    }
     let actions = [
         (view.heartbeat_due, "send heartbeats"),
         (view.campaign_due, "campaign"),
@@ -76,7 +78,10 @@ pub(super) fn at_rest(view: &View, now: Time) {
     ];
     for (due, action) in actions {
         if let Some(due) = due.filter(|due| *due + MARGIN <= now) {
-            panic!("the node had to {action} at {due:?}, but at {now:?} all its threads sleep");
+            return Err(format!(
+                "the node had to {action} at {due:?}, but at {now:?} all its threads sleep"
+            ));
         }
     }
+    Ok(())
 }

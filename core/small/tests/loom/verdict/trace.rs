@@ -5,9 +5,7 @@ use std::fmt::{self, Display, Formatter};
 
 use biglock_lock::Step;
 use biglock_raft::{Message, NodeId};
-
-use super::Event;
-use super::properties::View;
+use biglock_small_loom::support::{Event, View};
 
 /// A longer execution has a thread that never sleeps. Its first lines show that.
 const MAX_LINES: usize = 150;
@@ -59,7 +57,9 @@ impl Trace {
         } else if message.starts_with("Model exceeded maximum number of branches") {
             "the threads never come to rest: one of them loops without sleeping".into()
         } else {
-            format!("{message}\n        {place}").trim_end().to_owned()
+            format!("{message}\n{place}")
+                .trim_end()
+                .replace('\n', "\n        ")
         };
         let last = BTreeMap::from_iter(self.0.iter().map(|(thread, item)| (thread, item)));
         let waits = last.into_iter().filter_map(|(thread, item)| {
@@ -114,7 +114,8 @@ impl Trace {
 
 impl Display for Trace {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let lines = self.lines();
+        let mut lines = self.lines();
+        lines.dedup_by(|line, previous| line == previous && line.1.starts_with("-- time passes"));
         for (thread, line) in lines.iter().take(MAX_LINES) {
             writeln!(f, "  {thread:10}  {line}")?;
         }
@@ -126,16 +127,7 @@ impl Display for Trace {
 }
 
 fn changes(before: &View, after: &View) -> String {
-    let View { last, commit, .. } = after;
-    let facts = [
-        (before.term != after.term, after.term.to_string()),
-        (before.role != after.role, after.role.to_string()),
-        (before.last != *last, format!("log up to {}", last.index)),
-        (before.commit != *commit, format!("commit {commit}")),
-        (before.is_stopped != after.is_stopped, "stopped".into()),
-    ];
-    let changed = facts.into_iter().filter(|(has_changed, _)| *has_changed);
-    match Vec::from_iter(changed.map(|(_, fact)| fact)).join(", ") {
+    match after.changes_since(before).join(", ") {
         none if none.is_empty() => none,
         facts => format!(" -> {facts}"),
     }

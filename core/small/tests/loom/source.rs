@@ -1,0 +1,189 @@
+//! What only the text of `small_raft.rs` shows: sections that have not run, and calls of std that
+//! loom does not see. This goes by names, so it misses a renamed import and code in another file.
+
+#[cfg(test)]
+mod tests;
+mod tokens;
+
+use std::collections::BTreeSet;
+
+use self::tokens::{Token, tokens_of};
+
+const SLEEP: &str = "sleeps by the machine's clock, which the tests cannot move.\n\
+    Call `self.sleep(outside, duration)?` instead. That does not compile inside a section,\n\
+    because a thread must not sleep with the lock (rule 4).";
+
+const THREAD: &str = "starts a thread of std, which loom cannot schedule.\n\
+    Add a lasting thread to `SmallNode::THREADS` instead. A request needs no thread here, because\n\
+    `send` waits for no reply. To try a thread for each request, edit tests/loom/lecture.rs.";
+
+const CLOCK: &str = "reads the machine's clock, which the tests cannot move.\n\
+    Call `state.now()` in a section instead.";
+
+const OTHER_DATA: &str = "shares data outside the node's lock. Loom does not vary the order\n\
+    of those accesses. Keep the data in `State` instead (rule 1).";
+
+const CHANNEL: &str = "uses a channel or a `Condvar` of std, which the tests cannot see.\n\
+    Keep the data in `State` instead, such as a `VecDeque` for a channel, and wait with `wait`.\n\
+    The tests judge the lines that `next_line` returns.";
+
+/// The line and the name of each section that has run.
+pub type Entered = BTreeSet<(u32, &'static str)>;
+
+/// A critical section in the text.
+#[derive(Clone, Copy)]
+pub struct Section {
+    /// Its name.
+    pub name: &'static str,
+    /// The line of its call of `step` or `enter`.
+    pub line: u32,
+    /// The function that contains it.
+    pub function: &'static str,
+}
+
+/// The code of a small Raft.
+pub struct Source {
+    all: Vec<Token>,
+    /// The part without the imports, the demo and `Udp`, which do not run under loom.
+    node: Vec<Token>,
+}
+
+impl Source {
+    /// The file under test.
+    pub fn of_node() -> Source {
+        Source::new(include_str!("../../small_raft.rs"))
+    }
+
+    fn new(text: &'static str) -> Source {
+        let all = tokens_of(text);
+        let (mut node, mut functions) = (Vec::new(), Vec::new());
+        for item in items_of(&all) {
+            let head = &item[..position(item, "{").unwrap_or(item.len())];
+            if ["use", "Udp", "test"].iter().any(|word| has(head, word)) {
+                continue;
+            }
+            match position(head, "fn").and_then(|at| head.get(at + 1)) {
+                Some(name) if name.text != "(" => functions.push((name.text, item)),
+                _ => node.extend_from_slice(item),
+            }
+        }
+        // A free function belongs to the node if the node names it.
+        while let Some(at) = functions.iter().position(|(name, _)| has(&node, name)) {
+            node.extend_from_slice(functions.swap_remove(at).1);
+        }
+        Source { all, node }
+    }
+
+    /// # Errors
+    /// What to use instead, if the node has a sleep or a thread of std.
+    pub fn check_threads_and_sleeps(&self) -> Result<(), String> {
+        self.advise(|words| match words {
+            [_, "." | "fn", "sleep", _] | ["Self" | "SmallNode", "::", "sleep", _] => None,
+            [.., "sleep" | "park_timeout", "("] => Some(SLEEP),
+            [.., "spawn" | "spawn_scoped", "("] => Some(THREAD),
+            _ => None,
+        })
+    }
+
+    /// # Errors
+    /// What to use instead, if the node's threads use a channel or a `Condvar` of std.
+    pub fn check_channels(&self) -> Result<(), String> {
+        self.advise(|words| match words {
+            [.., "mpsc" | "Condvar", _] | [.., "Sender" | "SyncSender" | "Receiver", "<"] => {
+                Some(CHANNEL)
+            }
+            _ => None,
+        })
+    }
+
+    /// What the node may use, for example for its log, although no test checks it.
+    pub fn unchecked(&self) -> Vec<String> {
+        let clock = self.advise(|words| {
+            matches!(words, ["Instant" | "SystemTime", "::", "now", _]).then_some(CLOCK)
+        });
+        let data = self.advise(|[.., word, _]| {
+            (matches!(word, "Mutex" | "RwLock") || word.starts_with("Atomic")).then_some(OTHER_DATA)
+        });
+        clock.err().into_iter().chain(data.err()).collect()
+    }
+
+    /// Returns the first advice for four tokens in a row. It is about the third of them.
+    fn advise(&self, advice: fn([&str; 4]) -> Option<&'static str>) -> Result<(), String> {
+        for row in self.node.windows(4) {
+            if let Some(advice) = advice([row[0].text, row[1].text, row[2].text, row[3].text]) {
+                return Err(format!("small_raft.rs:{} {advice}", row[2].line));
+            }
+        }
+        Ok(())
+    }
+
+    /// The calls of `step` and `enter` whose second argument is a literal name, and such calls of
+    /// other functions with a closure after that name.
+    pub fn sections(&self) -> Vec<Section> {
+        let (mut sections, mut function) = (Vec::new(), "");
+        // For each open parenthesis: the token before it, and the commas since.
+        let mut calls: Vec<(Token, u32)> = Vec::new();
+        for row in self.all.windows(4) {
+            match (row[1].text, calls.last_mut()) {
+                ("(", _) => calls.push((row[0], 0)),
+                (")", _) => drop(calls.pop()),
+                (",", Some((_, commas))) => *commas += 1,
+                ("fn", _) if row[2].text != "(" => function = row[2].text,
+                (text, Some((callee, 1))) if text.starts_with('"') => {
+                    let has_closure = row[2].text == "," && matches!(row[3].text, "|" | "move");
+                    let is_wait = callee.text.contains("wait");
+                    if matches!(callee.text, "step" | "enter") || has_closure && !is_wait {
+                        let (name, line) = (text.trim_matches('"'), callee.line);
+                        sections.push(Section {
+                            name,
+                            line,
+                            function,
+                        });
+                    }
+                }
+                _ => {}
+            }
+        }
+        sections
+    }
+
+    /// The sections that have not run. Lines tell those of the same name apart, unless a helper has
+    /// reported another line than that of the name.
+    pub fn sections_without(&self, entered: &Entered) -> Vec<Section> {
+        let sections = self.sections();
+        let mut left = sections.clone();
+        for &(line, name) in entered {
+            let is_exact = sections.iter().any(|it| it.name == name && it.line == line);
+            left.retain(|it| it.name != name || is_exact && it.line != line);
+        }
+        left
+    }
+
+    /// Whether the node or the tests name this function, apart from its definition.
+    pub fn is_called(&self, function: &str) -> bool {
+        let is_use = |row: &[Token]| row[0].text != "fn" && row[1].text == function;
+        self.node.windows(2).any(is_use)
+            || include_str!("support/node.rs").contains(&format!(".{function}("))
+    }
+}
+
+/// Splits a file into its imports, types, `impl` blocks and free functions.
+fn items_of(tokens: &[Token]) -> impl Iterator<Item = &[Token]> {
+    let mut depth = 0;
+    tokens.split_inclusive(move |token| {
+        match token.text {
+            "(" | "[" | "{" => depth += 1,
+            ")" | "]" | "}" => depth -= 1,
+            _ => {}
+        }
+        depth == 0 && matches!(token.text, ";" | "}")
+    })
+}
+
+fn position(tokens: &[Token], word: &str) -> Option<usize> {
+    tokens.iter().position(|token| token.text == word)
+}
+
+fn has(tokens: &[Token], word: &str) -> bool {
+    position(tokens, word).is_some()
+}

@@ -1,0 +1,68 @@
+//! The arguments and variables. `lecture.rs` gets the same arguments first, so they are those of
+//! Rust's harness, which has rejected any other.
+
+use std::env;
+use std::num::NonZero;
+
+use crate::list::{Body, PRECONDITION, TESTS, Test};
+
+/// The executions after which a model gets a bound: about six seconds of one core.
+const BUDGET: usize = 10_000;
+
+pub(crate) const BUDGET_VARIABLE: &str = "BIGLOCK_EXECUTIONS";
+
+/// The test of the other program.
+const LECTURE: &str = "lecture_election";
+
+pub(crate) struct Options {
+    pub(crate) tests: Vec<&'static Test>,
+    pub(crate) only_lists: bool,
+    pub(crate) threads: usize,
+    pub(crate) budget: usize,
+}
+
+impl Options {
+    pub(crate) fn read() -> Result<Options, String> {
+        let (mut wanted, mut skipped) = (Vec::new(), Vec::new());
+        let (mut only_lists, mut is_exact) = (false, false);
+        let mut threads = env::var("RUST_TEST_THREADS").ok();
+        let arguments = Vec::from_iter(env::args().skip(1));
+        let mut words = arguments.iter().flat_map(|word| word.splitn(2, '='));
+        while let Some(word) = words.next() {
+            match word {
+                "--list" | "--help" | "-h" => only_lists = true,
+                "--exact" => is_exact = true,
+                "--skip" => skipped.extend(words.next()),
+                "--test-threads" => threads = words.next().map(String::from),
+                "--color" | "--format" | "--logfile" => drop(words.next()),
+                _ if word.starts_with('-') => {}
+                _ => wanted.push(word),
+            }
+        }
+        let is_selected = |name: &str| {
+            let matches = |word: &&str| name == *word || !is_exact && name.contains(word);
+            (wanted.is_empty() || wanted.iter().any(matches)) && !skipped.iter().any(matches)
+        };
+        let mut tests = Vec::from_iter(TESTS.iter().filter(|test| is_selected(test.name)));
+        if tests.is_empty() && !is_selected(LECTURE) {
+            return Err("no test has such a name. `cargo verify-small --list` prints all".into());
+        }
+        let has_model = tests.iter().any(|test| matches!(test.body, Body::Model(_)));
+        if has_model && !only_lists && !is_selected(PRECONDITION.name) {
+            tests.insert(0, PRECONDITION);
+        }
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        Ok(Options {
+            tests,
+            only_lists,
+            threads: number("the number of threads", threads, cores)?.min(cores),
+            budget: number(BUDGET_VARIABLE, env::var(BUDGET_VARIABLE).ok(), BUDGET)?,
+        })
+    }
+}
+
+fn number(name: &str, text: Option<String>, default: usize) -> Result<usize, String> {
+    let Some(text) = text else { return Ok(default) };
+    let advice = |_| format!("{name} is {text:?}. Write a positive number, such as {default}");
+    text.parse().map(NonZero::get).map_err(advice)
+}
