@@ -35,16 +35,16 @@ fn both_readmes_begin_with_the_same_example() {
 }
 
 #[test]
-fn the_readme_quotes_the_count_of_votes() {
-    let [readme, source] =
-        ["README.md", "core/small/small_raft.rs"].map(|path| text_of(&root().join(path)));
-    let (_, block) = readme.split_once("```rust,ignore").expect("the excerpt");
+fn the_course_quotes_the_count_of_votes() {
+    let [course, source] =
+        ["docs/course.md", "core/small/small_raft.rs"].map(|path| text_of(&root().join(path)));
+    let (_, block) = course.split_once("```rust,ignore").expect("the excerpt");
     let (block, _) = block.split_once("```").expect("its end");
     let [quoted, source] =
         [block.trim(), &source].map(|text| Vec::from_iter(text.lines().map(str::trim)));
     assert!(quoted.len() >= 10);
     let is_quoted = source.windows(quoted.len()).any(|lines| lines == quoted);
-    assert!(is_quoted, "copy `count_votes` to README.md");
+    assert!(is_quoted, "copy `count_votes` to docs/course.md");
 }
 
 /// These scripts take too long for `.ci/run`, which would not notice a renamed test target.

@@ -63,9 +63,9 @@ fn is_excerpt(excerpt: &str, mut text: &str) -> bool {
 }
 
 #[test]
-fn the_readme_shows_a_stored_diagram() {
-    let readme = read("README.md");
-    let (_, section) = readme.split_once("`cargo verify bugs ").expect("a bug");
+fn the_course_shows_a_stored_diagram() {
+    let course = read("docs/course.md");
+    let (_, section) = course.split_once("`cargo verify bugs ").expect("a bug");
     let (id, _) = section.split_once(' ').expect("its id");
     let (_, block) = section.split_once("```text\n").expect("its diagram");
     let (diagram, _) = block.split_once("```").expect("the end of the diagram");
@@ -76,7 +76,7 @@ fn the_readme_shows_a_stored_diagram() {
     assert!(diagram.lines().count() > 5);
     assert!(
         is_excerpt(diagram, &stored),
-        "copy the diagram in README.md from {path}; a line of `...` stands for omitted lines"
+        "copy the diagram in docs/course.md from {path}; a line of `...` stands for omitted lines"
     );
     assert!(!is_excerpt(&diagram.replacen("node", "nod", 1), &stored));
     assert!(!is_excerpt(&diagram.replacen("...\n", "", 1), &stored));
