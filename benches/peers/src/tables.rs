@@ -86,7 +86,7 @@ pub fn beside_raft_rs(scratch: &Path) {
         return;
     }
     let begin = Ticks::now();
-    let table = Table::new("", 31).numbers(["raft-rs", "Biglock", "ratio", "turns"], 8);
+    let table = Table::new("", 31).numbers(["raft-rs", "Biglock", "ratio", "paired"], 8);
     let mut rows = elections(&table, scratch);
     rows.extend(split(scratch));
     rows.extend(commits(&table, 0));
@@ -212,7 +212,7 @@ pub fn throughput(rows: &[ThroughputRow], load: Load) {
     let table = Table::new("wire", 7)
         .text("library", 13)
         .numbers(["in flight", "samples", "peer", "Biglock"], 9)
-        .numbers(["ratio", "turns"], 6);
+        .numbers(["ratio", "paired"], 6);
     println!("\nTHROUGHPUT, 3 nodes in memory, commands of 16 bytes; replies per second, medians");
     println!("{}", table.heading());
     for row in rows {
@@ -222,7 +222,7 @@ pub fn throughput(rows: &[ThroughputRow], load: Load) {
         println!("{}", table.row(row.wire, cells));
     }
     println!(
-        "  Ratio: median of Biglock / median of the peer. Turns: median of the single ratios."
+        "  Ratio: median of Biglock / median of the peer. Paired: median of the single ratios."
     );
     let rates: Vec<Turns> = rows.iter().map(|row| row.rates).collect();
     print!("{}", load.note(&rates));

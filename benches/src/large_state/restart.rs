@@ -32,7 +32,7 @@ pub(super) fn measure(extent: Extent, scratch: &Path) {
     let done = cluster.wait(Duration::from_secs(300), applied);
     cluster.settle();
     let what = format!(
-        "leader changes, restart with {} MiB of log (machine stalled {} ms)",
+        "leader changes, restart with {} MiB of log (machine paused {} ms)",
         extent.state / MIB,
         cluster.longest_stall()
     );

@@ -59,7 +59,7 @@ fn steady_writes(cluster: &mut Cluster, extent: Extent) {
     cluster.settle();
 
     let stall = cluster.longest_stall();
-    let changed = format!("leader changes, {taken} snapshots a node (machine stalled {stall} ms)");
+    let changed = format!("leader changes, {taken} snapshots a node (machine paused {stall} ms)");
     if taken >= extent.snapshots {
         print(&changed, changes)
     } else {

@@ -6,12 +6,14 @@
 
 mod measure;
 mod page;
+mod plot;
 mod rows;
 
 use std::io;
 use std::path::Path;
 
 pub use page::{Figures, Source, print, reason};
+pub use plot::election_plot;
 pub use rows::{COMMITS, ELECTIONS, Kind, Row, Section};
 
 use crate::failover::etcd;

@@ -74,7 +74,7 @@ fn elections(page: &mut String, measured: &[Elections], age: u64) -> fmt::Result
     let floor = ", and a commit of DiskStorage";
     election_table(page, floor, &durable, |one| &one.store_write)?;
     *page += "\nRatio: median of the elections / median of the floor. \
-        Turns: median of the ratios of each election to the floor measured right after it.\n";
+        Paired: median of the ratios of each election to the floor measured right after it.\n";
     disk(page, measured)
 }
 
@@ -94,7 +94,7 @@ fn election_table(
     for end in ["(a) lead", "(b) known"] {
         table = table
             .numbers([end, "floor"], 9)
-            .numbers(["ratio", "turns"], 6);
+            .numbers(["ratio", "paired"], 6);
     }
     writeln!(
         page,

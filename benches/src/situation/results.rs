@@ -75,7 +75,7 @@ impl Results {
         text + &format!(
             "\nSplit votes:        {} in {} failovers\n\
              Needless elections: {} in {:.1} s without a failure\n\
-             Longest stall:      {:.1} ms\n\n\
+             Longest pause:      {:.1} ms\n\n\
              Suggested: {}\n\
              The shortest timeout is {}.\n\
              Run this benchmark with these flags to check them; `biglock node` takes the same.\n\n",

@@ -33,7 +33,7 @@ pub fn suggest(scenario: &Scenario, samples: &Samples) -> Suggestion {
     let bounds = [
         (
             50.0,
-            "50 ms, because a short run misses the rare stalls of a machine",
+            "50 ms, because a short run misses the rare pauses of a machine",
         ),
         (
             3.0 * expected,
@@ -42,7 +42,7 @@ pub fn suggest(scenario: &Scenario, samples: &Samples) -> Suggestion {
         (3.0 * write, "three times the median write"),
         (
             3.0 * delay,
-            "three times the longest stall of this machine and the jitter",
+            "three times the longest pause of this machine and the jitter",
         ),
         (
             2.0 * too_short,

@@ -108,7 +108,7 @@ impl Load {
         let disagree = rows.iter().filter(|turns| turns.disagree()).count();
         if disagree > 0 {
             signs.push(format!(
-                "turns disagree in {disagree} of {} rows",
+                "ratios disagree in {disagree} of {} rows",
                 rows.len()
             ));
         }

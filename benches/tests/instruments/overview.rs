@@ -5,7 +5,7 @@ use std::path::Path;
 use biglock_benches::failover::benchmarks::OUTAGES;
 use biglock_benches::failover::scenario::{Samples, Scenario, System};
 use biglock_benches::report::overview::{
-    COMMITS, ELECTIONS, Figures, Row, Source, print, prints_table, reason,
+    COMMITS, ELECTIONS, Figures, Row, Source, election_plot, print, prints_table, reason,
 };
 use biglock_benches::report::summary;
 use biglock_benches::support::load::{Load, Ticks};
@@ -220,6 +220,24 @@ fn the_summary_compares_the_floors_of_one_transport() {
 }
 
 #[test]
+fn the_plot_has_a_line_for_each_measured_row_with_pre_vote() {
+    let rows = [(3, true, 9), (5, false, 9), (7, true, 0)].map(|(nodes, pre_vote, samples)| {
+        let mut row = Elections {
+            store: Some("memory".into()),
+            nodes,
+            pre_vote,
+            ..Elections::default()
+        };
+        row.majority.measured = vec![300_000; samples];
+        row
+    });
+    let plot = election_plot(&rows);
+    let is_drawn = |nodes| plot.contains(&format!(">{nodes} nodes, memory<"));
+    assert_eq!([3, 5, 7].map(is_drawn), [true, false, false]);
+    assert!(plot.contains(">0.2<") && plot.contains(">0.5<"), "{plot}");
+}
+
+#[test]
 fn slow_commits_lower_the_rate() {
     // As earlier releases saved it.
     let saved = r#"{"wire": "UDP", "store": "memory", "nodes": 3, "in_flight": 1,
@@ -364,7 +382,7 @@ fn turns_disagree_if_a_slowdown_hit_only_one_side() {
     assert!(!turns(10, 6, 4).disagree(), "too few turns");
     let note = Load::default().note(&[turns(100, 0, 0), turns(100, 60, 40)]);
     assert!(
-        note.ends_with("\n  turns disagree in 1 of 2 rows\n"),
+        note.ends_with("\n  ratios disagree in 1 of 2 rows\n"),
         "{note}"
     );
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::page::{Figures, OUTPUT, Source, reason};
+use super::plot::{PLOT, election_plot};
 use super::rows::{Kind, Row};
 use crate::failover::benchmarks::outage_name;
 use crate::failover::scenario::{Measured, Samples, Scenario, System};
@@ -96,7 +97,10 @@ impl Source for Measurement {
         let figures = match row.kind {
             Kind::Election { .. } => {
                 let new = keep(scratch, "elections", age, &mut self.elections)?;
-                Figures::of_elections(new)
+                let figures = Figures::of_elections(new);
+                let written = fs::write(scratch.join(PLOT), election_plot(&self.elections));
+                written.map_err(|error| format!("{PLOT} can't be written: {error}"))?;
+                figures
             }
             Kind::Commit => {
                 let new = keep(scratch, "replication", age, &mut self.commits)?;

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 
+use super::plot::PLOT;
 use super::rows::{COMMITS, ELECTIONS, Kind, Row, Section};
 use crate::failover::benchmarks::OUTAGES;
 use crate::failover::scenario::{Samples, Scenario};
@@ -113,7 +114,11 @@ pub fn print(
     let target = scratch.parent().unwrap_or(scratch);
     let plots = target.join("criterion/report/index.html");
     writeln!(out, "\nPlots:  {}", plots.display())?;
-    writeln!(out, "Output: {}", scratch.join(OUTPUT).display())?;
+    writeln!(
+        out,
+        "Output: {}, and {PLOT} beside it",
+        scratch.join(OUTPUT).display()
+    )?;
     writeln!(
         out,
         "More:   docs/benchmarks.md; your own network: `cargo bench --bench situation -- --help`"
@@ -128,7 +133,7 @@ fn section(
     source: &mut impl Source,
 ) -> io::Result<Vec<Turns>> {
     let titles = [
-        "samples", "median", "p99", "floor", "+ write", "ratio", "turns",
+        "samples", "median", "p99", "floor", "+ write", "ratio", "paired",
     ];
     let table = Table::new("", 30).numbers(titles, 8);
     writeln!(

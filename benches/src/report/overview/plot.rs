@@ -1,0 +1,27 @@
+//! The distribution of the election times in the table.
+
+use crate::support::plot::{Diagram, Line, svg, ticks_around};
+use crate::support::results::Elections;
+
+/// The name of the file.
+pub(super) const PLOT: &str = "elections.svg";
+
+/// Draws the elections with pre-vote, which is the default, as SVG.
+pub fn election_plot(measured: &[Elections]) -> String {
+    let is_drawn = |row: &&Elections| row.pre_vote && !row.majority.measured.is_empty();
+    let line = |row: &Elections| {
+        let store = row.store.as_deref().unwrap_or(&row.wire);
+        Line::solid(
+            &format!("{} nodes, {store}", row.nodes),
+            &row.majority.measured,
+        )
+    };
+    let lines: Vec<Line> = measured.iter().filter(is_drawn).map(line).collect();
+    let diagram = Diagram {
+        title: "Elections that have ended within this time, over UDP on loopback".into(),
+        axis: "from the election timeout until a majority knows the leader, ms",
+        ticks: ticks_around(&lines),
+        lines,
+    };
+    svg(&[diagram], None)
+}
