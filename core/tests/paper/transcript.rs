@@ -34,6 +34,30 @@ Section numbers refer to the [extended Raft paper](https://raft.github.io/raft.p
 the fields that serve reads and leases.
 
 `core/tests/paper/transcript.rs` generates this page and fails if the protocol behaves differently.
+
+The picture is an overview. It omits the replies of node 2, which arrive after each decision.
+
+```mermaid
+sequenceDiagram
+    participant A as node 1
+    participant C as node 3
+    participant B as node 2
+    Note over C: election timeout
+    C->>A: PreVote
+    C->>B: PreVote
+    A-->>C: granted
+    Note over C: 2 of 3: candidate in term 1
+    C->>A: RequestVote
+    C->>B: RequestVote
+    Note over A: writes its vote
+    A-->>C: granted
+    Note over C: 2 of 3: leader
+    C->>A: AppendEntries, entry 1
+    C->>B: AppendEntries, entry 1
+    Note over A: writes entry 1
+    A-->>C: has entry 1
+    Note over C: 2 of 3: entry 1 is committed
+```
 ";
 
 const PRE_VOTE: &str = "\

@@ -100,6 +100,23 @@ fn only_the_pages_of_the_course_have_a_diagram_and_its_data() {
 }
 
 #[test]
+fn the_picture_of_the_lost_wake_up_shows_its_stored_execution() {
+    let bug = read(&root())
+        .unwrap()
+        .into_iter()
+        .find(|bug| bug.id == "M1");
+    let drawing = bug.unwrap().picture.unwrap().drawing.unwrap();
+    let (new, path) = (drawing.svg_file("M1"), root().join("docs/lost-wake-up.svg"));
+    if std::env::var_os("BIGLOCK_GOLDEN").is_some() {
+        fs::write(&path, &new).unwrap();
+    }
+    assert!(
+        fs::read_to_string(path).unwrap().lines().eq(new.lines()),
+        "run: BIGLOCK_GOLDEN=1 cargo test -p biglock-verify-report lost_wake_up"
+    );
+}
+
+#[test]
 fn a_diagram_of_another_check_names_that_check() {
     let page =
         "# X1: x\n\n| found by | the test `a::b` of `p --test q` |\n| says | s |\n\n```diff\n```\n";
