@@ -55,6 +55,24 @@ fn only_a_learner_that_refuses_the_leader_is_called_foreign() {
             (Some(ChangeRefused::CatchingUp { .. }), false) => {}
             wrong => panic!("names another: {names_other}, replies: {replies}: {wrong:?}"),
         }
+        // Its process ends. The operator adds the node again, before a correct one has started.
+        let address = String::new();
+        for change in [Change::Remove(id), Change::AddLearner { id, address }] {
+            cluster
+                .with_raft(1, |raft, at| raft.change_members(at, &change))
+                .unwrap();
+            cluster.deliver_without(&[3]);
+        }
+        for _ in 0..40 {
+            cluster.heartbeat(1);
+            cluster.deliver_without(&[3]);
+            let result =
+                cluster.with_raft(1, |raft, at| raft.change_members(at, &Change::Promote(id)));
+            assert!(
+                matches!(result, Err(ChangeRefused::CatchingUp { .. })),
+                "{result:?}"
+            );
+        }
     }
 }
 

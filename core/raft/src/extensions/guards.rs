@@ -116,7 +116,7 @@ impl Raft {
         now: Time,
     ) -> Result<(), ChangeRefused> {
         let is_ready = self.is_live(id, now) && self.has_caught_up(leading, id);
-        match self.mismatches(now).get(&id) {
+        match self.current_mismatch(id, now) {
             Some(mismatch) if !is_ready && !self.replies(id, now) => {
                 let why = format!(
                     "{id} {mismatch}, so it cannot catch up, and as a voter it could stop the \

@@ -100,6 +100,15 @@ impl Raft {
             .collect()
     }
 
+    /// The mismatch that a node has shown within the longest election timeout. An older one may be
+    /// that of a process which was replaced since.
+    pub(crate) fn current_mismatch(&self, id: NodeId, now: Time) -> Option<Mismatch> {
+        let introduced = self.ext.identities.introduced.get(&id)?;
+        let is_current = now < introduced.at + self.settings.election_timeout_max;
+        self.reported_mismatch(id, introduced)
+            .filter(|_| is_current)
+    }
+
     /// The mismatch with a node, unless it can be explained by one of the two catching up.
     fn reported_mismatch(&self, id: NodeId, introduced: &Introduced) -> Option<Mismatch> {
         let Introduced { theirs, at, since } = *introduced;
