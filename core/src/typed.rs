@@ -55,7 +55,8 @@
 //!
 //! **Do not change the fields of a command**: the log contains commands with the former ones. A
 //! node with a [`DiskStorage`](crate::DiskStorage) stops if it cannot decode a command that it ran
-//! before its restart; the manual has the limits of that check.
+//! before its restart; the manual has the limits of that check. For it, the node also calls the
+//! `Serialize` of each command, which should not panic.
 
 mod encoding;
 mod handle;

@@ -135,13 +135,16 @@ pub fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
     with_either_layout(read, read)
 }
 
-/// The message with which the `Deserialize` of a type refuses these bytes. `None` if they decode, or
-/// if they do not fit the fields of the type.
+/// The length of the value with which these bytes begin. If the `Deserialize` of the type has
+/// refused them, the error has its message.
 #[doc(hidden)]
-pub fn refusal_within<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Option<String> {
+pub fn value_length<T: DeserializeOwned, const LIMIT: usize>(
+    bytes: &[u8],
+) -> Result<usize, Option<String>> {
     match decode_from_slice::<T, _>(bytes, limited::<LIMIT>()) {
-        Err(DecodeError::OtherString(message)) => Some(message),
-        _ => None,
+        Ok((_, length)) => Ok(length),
+        Err(DecodeError::OtherString(message)) => Err(Some(message)),
+        Err(_) => Err(None),
     }
 }
 

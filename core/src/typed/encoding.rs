@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use super::shape::shape_of;
 use crate::codec::{self, Malformed};
+use crate::lock::catch_panic;
 use crate::node::decoding::{Decoding, Misfit, Run, Skipped};
 use crate::{Applied, ProposeError, Undecided};
 
@@ -141,15 +142,29 @@ fn skip<C: Command>(at: Applied, command: &[u8], error: Malformed) -> Bytes {
     Bytes::from_static(reply)
 }
 
-/// serde reports an unknown variant only in the text of its error.
 fn misfit<C: Command>(command: &[u8]) -> Misfit {
-    let Some(message) = codec::refusal_within::<C, MAX_CLAIM>(command) else {
-        return Misfit::Layout;
+    let message = match codec::value_length::<C, MAX_CLAIM>(command) {
+        Ok(length) if ends_with_catch_all::<C>(&command[..length]) => return Misfit::Refused,
+        Ok(_) | Err(None) => return Misfit::Layout,
+        Err(Some(message)) => message,
     };
+    // serde reports an unknown variant only in the text of its error.
     let rest = message.strip_prefix("invalid value: integer `");
     let parts = rest.and_then(|rest| rest.split_once("`, expected variant index"));
     let number = parts.and_then(|(number, _)| number.parse().ok());
     number.map_or(Misfit::Refused, Misfit::UnknownVariant)
+}
+
+/// Whether a value ends with a variant that has `#[serde(other)]`. Further bytes are then the fields
+/// of an unknown variant. Only such an enum accepts an impossible number, and does not keep it.
+fn ends_with_catch_all<C: Command>(value: &[u8]) -> bool {
+    let Some((before, _)) = value.split_last_chunk::<4>() else {
+        return false;
+    };
+    let impossible = u32::MAX.to_be_bytes();
+    let encode_again = |bytes: &[u8]| decode::<C>(bytes).map(|value| codec::try_encode(&value));
+    let probed = catch_panic(|| encode_again(&[before, &impossible].concat()));
+    matches!(probed, Ok(Ok(again)) if !again.as_ref().is_ok_and(|bytes| bytes.ends_with(&impossible)))
 }
 
 /// The command in these bytes, for a model or a log line.

@@ -11,7 +11,7 @@ use biglock::{Applied, Bytes, RestoreError, StateMachine, typed};
 use biglock_doubles::disk::FakeDisk;
 
 use self::programs::{
-    Account, Data, EarlierAccount, EarlierOperation, Operation, Program, workload,
+    Account, CatchAll, Data, EarlierAccount, EarlierOperation, Operation, Program, workload,
 };
 
 /// A number that has gained an optional field.
@@ -31,10 +31,12 @@ enum Effect {
 type Version = (&'static str, fn(&Data) -> Program, Effect);
 
 #[rustfmt::skip]
-const VERSIONS: [Version; 10] = [
+const VERSIONS: [Version; 12] = [
     ("the same type", Data::start::<Operation>, Effect::Skips(0)),
     ("the way back", Data::start::<EarlierOperation>, Effect::Skips(2)),
     ("a nested way back", Data::start::<Operation<u64, EarlierAccount>>, Effect::Skips(1)),
+    ("back to a catch-all", Data::start::<Operation<u64, CatchAll>>, Effect::Skips(1)),
+    ("a narrower number", Data::start::<Operation<u32>>, Effect::Breaks),
     ("a new field", Data::start::<Operation<Wider>>, Effect::Breaks),
     ("a removed field", Data::start::<Operation<()>>, Effect::Breaks),
     ("a new enum in front", Data::start::<Operation<(Account, u64)>>, Effect::Breaks),

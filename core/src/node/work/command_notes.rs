@@ -157,9 +157,10 @@ impl CommandNotes {
         let (name, error) = (skipped.type_name, skipped.error);
         Err(format!(
             "this node has run that command before, but it is no `{name}` any more ({error}), so \
-             the command type has changed. No data is lost: start the former version of the \
-             program, and add a variant instead of changing one. To give up all such commands, \
-             delete the file commands.biglock in the data folder"
+             the command type has changed. The log is intact: start the former version of the \
+             program, and add a variant instead of changing one. But if you have just returned \
+             from a version that skipped your commands, delete the file commands.biglock in the \
+             data folder: this node then skips the commands of that version"
         )
         .into())
     }

@@ -31,9 +31,9 @@ pub(super) fn read(folder: &dyn Folder) -> Option<Vec<u8>> {
 }
 
 pub(super) fn write(folder: &dyn Folder, notes: &[u8]) -> io::Result<()> {
-    // The path may lead to the folder of another node by now.
+    // The path may lead to the folder of another node by now. The node reports a lost folder itself.
     if !folder.is_in_place() {
-        return Err(ErrorKind::NotFound.into());
+        return Ok(());
     }
     let mut file = match folder.open(FILE) {
         Err(error) if error.kind() == ErrorKind::NotFound => folder.create(FILE)?,

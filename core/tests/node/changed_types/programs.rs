@@ -46,6 +46,14 @@ pub enum EarlierAccount {
     Open,
 }
 
+/// The same, with a variant that stands for all later ones.
+#[derive(Serialize, Deserialize)]
+pub enum CatchAll {
+    Open,
+    #[serde(other)]
+    Unknown,
+}
+
 /// `Operation` before it had its last variant.
 #[derive(Serialize, Deserialize)]
 pub enum EarlierOperation {
