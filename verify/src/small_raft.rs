@@ -49,6 +49,7 @@ pub(crate) const MODELS: &[Model] = &[
     model!("small-raft-long-line", one_node::LONG_LINE, COMMITS),
     model!("small-raft-backlog", one_node::BACKLOG, COMMITS),
     model!("small-raft-follower", one_node::FOLLOWER, ELECTS),
+    model!("small-raft-late-reply", one_node::LATE_REPLY, ONE_LEADER),
     model!("small-raft-sleep", one_node::SLEEP, ENDS),
     model!("small-raft-two-elect", two_nodes::ELECTION, ELECTS, threads: 5),
     model!("small-raft-two-commit", two_nodes::COMMIT, COMMITS, threads: 5),

@@ -287,6 +287,32 @@ pub const FOLLOWER: Model = Model {
     },
 };
 
+/// The timeout may pass at any moment, also between a request and its reply.
+pub const LATE_REPLY: Model = Model {
+    property: "a reply keeps its term, even if the node campaigns before the reply leaves",
+    goals: &["a campaign"],
+    size: 3,
+    body: |cluster| {
+        let has_leader = cluster.choose(&[false, true]);
+        if has_leader {
+            cluster.network().campaign(3, &[1, 2]);
+        }
+        cluster.network().pass_only(|_| false);
+        let node = cluster.start(1);
+        cluster.settle();
+        if has_leader {
+            cluster.network().propose(3, &[1], "x");
+        } else {
+            cluster.network().campaign(3, &[1]);
+        }
+
+        cluster.search(|| {
+            node.pass(2 * node.settings().election_timeout_max);
+            node.stop();
+        });
+    },
+};
+
 /// A thread sleeps in a loop, as the ticker of the labs does.
 pub const SLEEP: Model = Model {
     property: "a sleep ends when its time has passed or the node stops, and not before",

@@ -1,12 +1,12 @@
-//! The rules of figure 2 of the paper, on plain `Raft` values. Each server is node 1 of five, and
-//! begins in term 3. `receive(2, 4, ..)` passes it a message of node 2 and term 4.
+//! The rules of figure 2 of the paper, on plain `Raft` values. `Server::new` is node 1 of five,
+//! in term 3. `receive(2, 4, ..)` passes it a message of node 2 and term 4.
 //!
 //! These are a few cases for each rule. `cargo verify` checks the protocol in depth.
 
 mod server;
 
 use biglock_raft::RoleKind::{Candidate, Follower, Leader};
-use biglock_raft::{Body, NodeId, Payload, Refusal, Term, VoteResult};
+use biglock_raft::{Body, NodeId, Payload, Refusal, Stored, Term, VoteResult};
 
 use self::server::{GRANTED, Server, append, matched, request_vote};
 
@@ -193,6 +193,32 @@ pub(crate) fn leader_commit() {
     assert_eq!(server.raft.commit(), 3, "{rule}");
 }
 
+/// Even sizes too, and a leader that has sent more entries than a reply confirms.
+pub(crate) fn majorities() {
+    for size in 2..=6 {
+        let mut server = Server::start(size, Stored::default());
+        server.campaign();
+        for votes in 2..=size {
+            server.receive(votes, 1, GRANTED);
+            let (leads, rule) = (server.role() == Leader, "more than half of the votes win");
+            assert_eq!(leads, 2 * votes > size, "{rule}: {votes} of {size}");
+        }
+        for index in 1..=3 {
+            let next = server.raft.propose(server.at, Payload::Noop);
+            next.expect("it leads");
+            for copies in 2..=size {
+                server.receive(copies, 1, matched(index));
+                assert_eq!(
+                    server.raft.commit(),
+                    if 2 * copies > size { index } else { index - 1 },
+                    "a leader commits what more than half have confirmed: {copies} of {size} have \
+                     entry {index}, and the next entry is on its way"
+                );
+            }
+        }
+    }
+}
+
 pub(crate) fn repair() {
     for log in [&[][..], &[1], &[1, 1, 1, 1, 1], &[1, 2], &[1, 2, 2, 2, 2]] {
         let mut leader = Server::new(Leader, &[1, 2, 2]);
@@ -223,7 +249,7 @@ pub(crate) fn persistence() {
         assert!(is_silent, "a server writes before it replies to {kind}");
         server.flush();
         let state = |it: &Server| (it.raft.hard_state(), it.log());
-        let restarted = Server::start(server.disk.clone());
+        let restarted = Server::start(5, server.disk.clone());
         let rule = "term, vote and log survive a restart";
         assert_eq!(state(&restarted), state(&server), "{rule}");
     }

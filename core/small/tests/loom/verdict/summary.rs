@@ -39,9 +39,9 @@ pub(crate) fn print(outcomes: &[Outcome], options: &Options) -> ExitCode {
         );
     }
     let has_all_code = print_unchecked(has_all_tests);
-    let count = format!("{} of {} tests", outcomes.len(), TESTS.len());
+    let which = if has_all_tests { "all" } else { "the selected" };
     if has_all_code && outcomes.iter().all(|it| it.progress.is_complete()) {
-        print!("Passed: {count}.");
+        print!("Passed: {which} tests.");
     } else {
         print!("Passed in part: see above for what has not run.");
     }

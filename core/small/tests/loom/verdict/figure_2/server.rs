@@ -9,7 +9,7 @@ use biglock_raft::{
 use biglock_raft::{NodeId, Payload, Position, Raft, RoleKind, Settings, StepContext, Stored};
 use biglock_raft::{Term, VoteResult};
 
-/// Node 1 of five, in term 3. A log is written as the terms of its entries.
+/// Node 1. A log is written as the terms of its entries.
 pub(super) struct Server {
     pub(super) raft: Raft,
     pub(super) disk: Stored,
@@ -20,12 +20,12 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// A leader has also appended an entry of its term to `log`.
+    /// One of five, in term 3. A leader has also appended an entry of its term to `log`.
     pub(super) fn new(role: RoleKind, log: &[u64]) -> Server {
         let term = Term(if role == RoleKind::Follower { 3 } else { 2 });
         let voted_for = None;
         let disk = Stored::new(HardState { term, voted_for }).with_entries(entries(log));
-        let mut server = Server::start(disk);
+        let mut server = Server::start(5, disk);
         if role != RoleKind::Follower {
             server.campaign();
         }
@@ -41,8 +41,9 @@ impl Server {
         server
     }
 
-    pub(super) fn start(disk: Stored) -> Server {
-        let mut settings = Settings::new(NodeId(1), Members::voting((1..=5).map(NodeId)));
+    /// Node 1 of `size`, with the state of this disk.
+    pub(super) fn start(size: u64, disk: Stored) -> Server {
+        let mut settings = Settings::new(NodeId(1), Members::voting((1..=size).map(NodeId)));
         // Figure 2 has neither extension.
         (settings.pre_vote, settings.check_quorum) = (false, false);
         let (now, random) = (Time::ZERO, 0);
