@@ -164,8 +164,8 @@ impl Properties {
     pub(super) fn wants(&self, thread: &'static str, section: &str) {
         assert!(
             !self.is_held_by(thread),
-            "deadlock: {thread} holds the lock, and requests it again to {section}. Move that call \
-             out of the section, and pass it the thread's own `outside` (rule 4)"
+            "{thread} holds the lock, and requests it again to {section}. Move that call out of\n\
+             the section, and pass it the thread's own `outside` (rule 4)"
         );
     }
 
