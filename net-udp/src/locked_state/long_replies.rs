@@ -22,6 +22,10 @@ const MAX_BYTES: usize = 128 << 20;
 /// The number of clients without a reply whose paths are kept. Others need a new handshake.
 const MAX_IDLE: usize = 4096;
 
+/// The number of clients whose datagrams are taken together. With more, a fragment would time out
+/// before it has left, and entries for other nodes would wait as long.
+const CLIENTS_AT_ONCE: usize = 4;
+
 /// The long replies to all clients. Each client has one at a time.
 #[derive(Default)]
 pub(super) struct LongReplies {
@@ -37,8 +41,8 @@ struct Client {
     sender: FragmentSender,
     /// The request whose reply is being sent, and that reply.
     reply: Option<(RequestId, Joined)>,
-    /// Whether `sender` may have a datagram before its next timeout.
-    ready: bool,
+    /// Since when `sender` may have a datagram before its next timeout.
+    ready: Option<Time>,
     used: Time,
 }
 
@@ -63,7 +67,7 @@ impl LongReplies {
             client.sender.permit_handshake();
             if !client.answers(id) {
                 client.end(discarded);
-                (client.reply, client.ready) = (Some((id, content.clone())), true);
+                (client.reply, client.ready) = (Some((id, content.clone())), Some(now));
                 client.sender.begin_joined(now, content.clone());
             }
         });
@@ -88,24 +92,24 @@ impl LongReplies {
         discarded: &mut Discarded,
     ) {
         self.change(address, |client| {
-            client.ready = true;
+            client.ready.get_or_insert(now);
             if client.sender.on_reply(now, reply) {
                 client.end(discarded);
             }
         });
     }
 
-    /// Adds the next datagrams of each client that is due. Abandons the reply to a silent one,
-    /// which repeats its request if that matters.
+    /// Adds the next datagrams of the clients that have been due the longest. Abandons the reply to
+    /// a silent one, which repeats its request if that matters.
     pub(super) fn poll(&mut self, now: Time, packets: &mut Packets, discarded: &mut Discarded) {
         let due = self.busy.iter().take_while(|(due, _)| *due <= now);
-        for address in Vec::from_iter(due.map(|(_, address)| *address)) {
+        for address in Vec::from_iter(due.map(|(_, address)| *address).take(CLIENTS_AT_ONCE)) {
             self.change(address, |client| {
                 if client.sender.give_up(now) {
                     client.end(discarded);
                 }
                 let to = (To::Client(address), address);
-                client.ready = take_packets(now, &mut client.sender, to, packets);
+                client.ready = take_packets(now, &mut client.sender, to, packets).then_some(now);
             });
         }
     }
@@ -164,7 +168,7 @@ impl Client {
         Client {
             sender,
             reply: None,
-            ready: false,
+            ready: None,
             used: now,
         }
     }
@@ -179,7 +183,7 @@ impl Client {
 
     fn due(&self) -> Option<Time> {
         let due = self.sender.due()?.min(self.sender.ack_deadline()?);
-        Some(if self.ready { Time::ZERO } else { due })
+        Some(self.ready.unwrap_or(due))
     }
 
     /// Ends the transfer, so that a late ack for it cannot confirm the next reply.

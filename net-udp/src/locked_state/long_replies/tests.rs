@@ -24,7 +24,9 @@ fn run_without_acks(replies: &mut LongReplies) -> usize {
     let mut packets = Vec::new();
     for seconds in 0..4 {
         let now = Time::from_millis(1000 * seconds);
-        replies.poll(now, &mut packets, &mut Vec::new());
+        for _ in 0..replies.to.len() {
+            replies.poll(now, &mut packets, &mut Vec::new());
+        }
         assert_eq!(replies.check(), Ok(()));
     }
     assert_eq!(replies.due(), None);
@@ -63,4 +65,24 @@ fn a_new_client_at_the_address_of_another_gets_its_own_reply() {
         begin(replies, Time::ZERO, 1, id, &content);
         assert!(replies.answers(address(1), id) && !replies.answers(address(2), id));
     }
+}
+
+/// Each client asks again as soon as it was served, and still none is passed over.
+#[test]
+fn clients_are_served_a_few_at_a_time_in_the_order_of_their_wait() {
+    let (replies, content) = (&mut LongReplies::default(), Bytes::from(vec![0; 2000]));
+    let (clients, mut served) = (Vec::from_iter((0..3 * CLIENTS_AT_ONCE).rev()), Vec::new());
+    for (&client, nanos) in clients.iter().zip(0..) {
+        begin(replies, Time::from_nanos(nanos), client, (1, 1), &content);
+    }
+    for millis in 1..=3 {
+        let (now, mut packets) = (Time::from_millis(millis), Vec::new());
+        replies.poll(now, &mut packets, &mut Vec::new());
+        assert_eq!(packets.len(), CLIENTS_AT_ONCE);
+        for (_, to, _) in packets {
+            served.push(usize::from(to.port()));
+            begin(replies, now, to.port().into(), (1, 2), &content);
+        }
+    }
+    assert_eq!(served, clients);
 }
