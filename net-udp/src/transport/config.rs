@@ -121,7 +121,9 @@ impl UdpConfig {
             "cannot listen on {listen}: check that no other process uses this address, \
              and that it belongs to this machine"
         )))?;
-        let mut socket = socket.with_reply_addresses().with_offload(self.offload);
+        // Datagrams on loopback are long anyway, and the call that receives a batch is slower.
+        let offload = self.offload && !listen.ip().is_loopback();
+        let mut socket = socket.with_reply_addresses().with_offload(offload);
         if self.check_processes && !listen.ip().is_loopback() {
             let port = self.probe_port;
             socket.probe_port = match ProbePort::open(listen, port) {
