@@ -5,6 +5,7 @@ mod calls;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod figures;
+mod network;
 mod nodes;
 mod program;
 mod report;
@@ -23,6 +24,8 @@ use clap::Parser;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use self::figures::Figures;
+use self::network::Network;
+use self::nodes::Site;
 use self::rows::Row;
 use self::turn::Store;
 
@@ -32,7 +35,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 #[derive(Parser)]
 #[command(bin_name = "cargo bench --bench store --")]
 struct Arguments {
-    /// OPERATION[/BYTES[/CLIENTS]], such as `get` or `put/256/16` [default: all]
+    /// OPERATION[/BYTES[/CLIENTS[/keys]]], such as `get` or `put/256/16` [default: all]
     rows: Vec<String>,
     /// The program `biglock` [default: a release build of this checkout]
     #[arg(long, value_name = "FILE")]
@@ -46,6 +49,9 @@ struct Arguments {
     /// Print the names of the rows
     #[arg(long)]
     list: bool,
+    /// This process may create namespaces, and measures this program.
+    #[arg(long, hide = true)]
+    inside: Option<PathBuf>,
     /// Cargo passes this.
     #[arg(long, hide = true)]
     bench: bool,
@@ -65,17 +71,28 @@ pub fn run(scratch: &Path) -> Result<()> {
     let (turns, seconds) = if arguments.quick { (1, 1) } else { (3, 4) };
     let turns = arguments.turns.map_or(turns, usize::from);
     let time = Duration::from_secs(seconds);
-    let program = arguments.program.map_or_else(program::build, Ok)?;
+    let (program, network) = match arguments.inside {
+        Some(program) => (program, Network::of_namespaces()?),
+        None => {
+            // A namespace reaches no registry, and may not show the limit.
+            let program = arguments.program.map_or_else(program::build, Ok)?;
+            report::buffer_limit();
+            let why = network::restart_inside(&program);
+            println!("No network namespaces, so the nodes use loopback: {why}");
+            (program, Network::Loopback)
+        }
+    };
+    let site = Site { network, scratch };
     let mut stores = vec![biglock::store(program)];
     match find_etcd() {
         Ok(etcd) => stores.push(etcd),
         Err(why) => println!("Biglock is measured alone: {why}."),
     }
     allow_many_sockets();
-    report::heading(&stores, turns, time)?;
+    report::heading(&stores, &site.network, turns, time)?;
     let begin = Ticks::now();
     for row in rows {
-        report::row(row, &stores, &in_turns(&stores, row, turns, time, scratch)?);
+        report::row(row, &stores, &in_turns(&stores, row, turns, time, &site)?);
     }
     print!("{}", Load::since(begin).note(&[]));
     Ok(())
@@ -87,12 +104,12 @@ fn in_turns(
     row: Row,
     turns: usize,
     time: Duration,
-    scratch: &Path,
+    site: &Site<'_>,
 ) -> Result<Vec<Figures>> {
     let mut all = vec![Vec::new(); stores.len()];
     for _ in 0..turns {
         for (store, figures) in stores.iter().zip(&mut all) {
-            let turn = turn::measure(store, row, time, scratch);
+            let turn = turn::measure(store, row, time, site);
             figures.push(turn.map_err(|why| format!("{}, {row}: {why}", store.name))?);
         }
     }
@@ -110,7 +127,7 @@ fn find_etcd() -> Result<Store> {
     Err("etcd needs `--features etcd`".into())
 }
 
-/// The usual limit of open files is too low for 1,000 clients. If it stays, they report that.
+/// The usual limit of open files is too low for 5,000 clients. If it stays, they report that.
 fn allow_many_sockets() {
     let mut limit = getrlimit(Resource::Nofile);
     let wanted = limit.maximum.unwrap_or(u64::MAX).min(10_000);

@@ -2,6 +2,7 @@
 
 mod arguments;
 mod lines;
+mod namespace;
 mod ports;
 mod process;
 mod signal;
@@ -10,6 +11,7 @@ mod tests;
 
 pub use arguments::{address_list, node_arguments};
 pub use lines::Lines;
+pub use namespace::Namespace;
 pub use ports::Ports;
 pub use process::Process;
 pub use signal::{Signal, send_signal};

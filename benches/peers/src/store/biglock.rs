@@ -1,6 +1,6 @@
 //! Processes of `biglock node`, and a thread for each client.
 
-use std::io;
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use biglock::NodeId;
 use biglock_launcher::{Ports, address_list, node_arguments};
-use biglock_udp::{ClientConfig, KvClient, query_status};
+use biglock_udp::{ClientConfig, Keys, KvClient, query_status_with_keys};
+use tempfile::NamedTempFile;
 
 use super::Result;
 use super::calls::{Call, Request, Requests};
-use super::nodes::{self, Nodes};
+use super::nodes::{self, Nodes, Site};
+use super::rows::Row;
 use super::turn::{Clients, Cluster, Store, View};
 use crate::REPLY_TIMEOUT;
 
@@ -30,27 +32,50 @@ pub(super) fn store(program: PathBuf) -> Store {
     }
 }
 
-fn start(program: &Path, scratch: &Path) -> Result<Cluster> {
+fn start(program: &Path, site: &Site<'_>, row: Row) -> Result<Cluster> {
     let ports = Ports::reserve(nodes::COUNT)?;
-    let servers = ports.addresses().to_vec();
+    let servers = site.network.addresses(ports.addresses());
+    let key_file = row.is_authenticated.then(|| key_file(site)).transpose()?;
     let peers = address_list((1..).zip(&servers));
-    let nodes = Nodes::start(scratch, ports, |node, data| {
+    let nodes = Nodes::start(site, ports, |node, data| {
         let mut command = Command::new(program);
         command.args(node_arguments(node + 1, servers[node], &peers, data));
         command.arg("--exit-with-stdin").env_remove("RUST_LOG");
+        if let Some(file) = &key_file {
+            command.arg("--key-file").arg(file.path());
+        }
         command
     })?;
-    let clients = Box::new(Threads { servers });
+    let keys = key_file.as_ref().map(|file| Keys::read(file.path()));
+    let clients = Box::new(Threads {
+        servers,
+        keys: keys.transpose()?,
+        _key_file: key_file,
+    });
     Ok(Cluster { clients, nodes })
+}
+
+fn key_file(site: &Site<'_>) -> io::Result<NamedTempFile> {
+    let mut file = NamedTempFile::new_in(site.scratch)?;
+    writeln!(
+        file,
+        "{:032x}{:032x}",
+        fastrand::u128(..),
+        fastrand::u128(..)
+    )?;
+    Ok(file)
 }
 
 struct Threads {
     servers: Vec<SocketAddr>,
+    keys: Option<Keys>,
+    _key_file: Option<NamedTempFile>,
 }
 
 impl Clients for Threads {
     fn view(&self, node: usize) -> Result<View> {
-        let status = query_status(self.servers[node], CLUSTER, STATUS_TIMEOUT)?.status;
+        let (address, keys) = (self.servers[node], self.keys.as_ref());
+        let status = query_status_with_keys(address, CLUSTER, STATUS_TIMEOUT, keys)?.status;
         Ok(View {
             term: status.term.0,
             is_leader: status.leader.ok_or("a node knows no leader")? == status.id,
@@ -61,6 +86,7 @@ impl Clients for Threads {
     fn run(&self, count: usize, _: usize, requests: Arc<Requests>) -> Result<Vec<Call>> {
         let mut config = ClientConfig::new(CLUSTER, (1..).map(NodeId).zip(self.servers.clone()));
         config.timeout = REPLY_TIMEOUT;
+        config.keys = self.keys.clone();
         let clients = (0..count).map(|_| Ok(KvClient::connect(config.clone())?));
         let clients = clients.collect::<Result<Vec<KvClient>>>()?;
         // Otherwise the first clients would delay the start of the last.

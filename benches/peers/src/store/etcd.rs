@@ -13,7 +13,8 @@ use tokio::time::timeout;
 
 use super::Result;
 use super::calls::{Call, Request, Requests};
-use super::nodes::{self, Nodes};
+use super::nodes::{self, Nodes, Site};
+use super::rows::Row;
 use super::turn::{Clients, Cluster, Store, View};
 use crate::REPLY_TIMEOUT;
 
@@ -32,11 +33,12 @@ pub(super) fn store(program: PathBuf) -> Store {
     }
 }
 
-fn start(program: &Path, scratch: &Path) -> Result<Cluster> {
+/// etcd runs without TLS, also beside Biglock with keys.
+fn start(program: &Path, site: &Site<'_>, _: Row) -> Result<Cluster> {
     let ports = Ports::reserve(2 * nodes::COUNT)?;
-    let mut peers = ports.addresses().to_vec();
-    let servers = peers.split_off(nodes::COUNT);
-    let nodes = Nodes::start(scratch, ports, |node, data| {
+    let (peers, servers) = ports.addresses().split_at(nodes::COUNT);
+    let [peers, servers] = [peers, servers].map(|ports| site.network.addresses(ports));
+    let nodes = Nodes::start(site, ports, |node, data| {
         let mut command = node_command(program, node, &peers, servers[node], data);
         command.arg(format!("--quota-backend-bytes={QUOTA}"));
         command

@@ -9,8 +9,15 @@ use biglock_launcher::{Ports, Process};
 use tempfile::TempDir;
 
 use super::Result;
+use super::network::Network;
 
 pub(super) const COUNT: usize = crate::NODES as usize;
+
+/// Where all clusters run, and keep their files.
+pub(super) struct Site<'a> {
+    pub(super) network: Network,
+    pub(super) scratch: &'a Path,
+}
 
 /// Dropping this ends the processes, and then removes their files.
 pub(super) struct Nodes {
@@ -23,20 +30,21 @@ pub(super) struct Nodes {
 impl Nodes {
     /// `command` gets the number of a node, counted from 0, and its data folder.
     pub(super) fn start(
-        scratch: &Path,
+        site: &Site<'_>,
         ports: Ports,
         command: impl Fn(usize, &Path) -> Command,
     ) -> Result<Nodes> {
         let mut nodes = Nodes {
             processes: Vec::new(),
-            folder: TempDir::new_in(scratch)?,
+            folder: TempDir::new_in(site.scratch)?,
             _ports: ports,
         };
         for node in 0..COUNT {
             let data = node_folder(nodes.folder.path(), node);
             let (mut command, log) = (command(node, &data), data.with_extension("log"));
             command.stdout(Stdio::null()).stderr(File::create(&log)?);
-            nodes.processes.push((Process::start(&mut command)?, log));
+            let process = site.network.start(node, &mut command)?;
+            nodes.processes.push((process, log));
         }
         Ok(nodes)
     }

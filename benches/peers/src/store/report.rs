@@ -5,6 +5,7 @@ use std::time::Duration;
 use biglock_benches::support::table::{Table, number, ratio};
 
 use super::figures::Figures;
+use super::network::Network;
 use super::rows::Row;
 use super::turn::Store;
 use super::{Result, program};
@@ -19,10 +20,23 @@ fn table() -> Table {
         .numbers(["ratio"], 6)
 }
 
-pub(super) fn heading(stores: &[Store], turns: usize, time: Duration) -> Result<()> {
+/// Prints the limit of a socket's receive buffer, on Linux. Rows with many clients depend on it.
+pub(super) fn buffer_limit() {
+    if let Ok(limit) = std::fs::read_to_string("/proc/sys/net/core/rmem_max") {
+        println!("net.core.rmem_max: {} bytes", limit.trim());
+    }
+}
+
+pub(super) fn heading(
+    stores: &[Store],
+    network: &Network,
+    turns: usize,
+    time: Duration,
+) -> Result<()> {
     for Store { program, .. } in stores {
         println!("{} ({})", program::release(program)?, program.display());
     }
+    println!("The nodes communicate {}.", network.description());
     println!("\nSTORE, {NODES} durable processes, linearizable reads; turns: {turns} of {time:?}");
     println!("{}", table().heading());
     Ok(())

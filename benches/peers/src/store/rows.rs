@@ -17,17 +17,28 @@ pub(super) struct Row {
     pub(super) bytes: usize,
     pub(super) keys: usize,
     pub(super) clients: usize,
+    /// Whether Biglock has a key file.
+    pub(super) is_authenticated: bool,
 }
 
 /// Operation, bytes, keys, and the clients of each row.
 const LOADS: [(Operation, usize, usize, &[usize]); 6] = [
-    (Operation::Put, 256, 10_000, &[1, 16, 256, 1000]),
+    (Operation::Put, 256, 10_000, &[1, 16, 256, 1000, 5000]),
     (Operation::Get, 256, 10_000, &[1, 256]),
     (Operation::Put, 4096, 10_000, &[64]),
     (Operation::Put, 100_000, 10_000, &[8, 200]),
     (Operation::Put, 1_000_000, 10_000, &[8]),
     (Operation::Get, 200_000, 20, &[8, 200, 1000]),
 ];
+
+/// Each fragment has its own hash, so long values show the cost.
+const AUTHENTICATED: Row = Row {
+    operation: Operation::Put,
+    bytes: 100_000,
+    keys: 10_000,
+    clients: 8,
+    is_authenticated: true,
+};
 
 /// The rows whose names begin with the whole parts of a filter. All if there is no filter.
 pub(super) fn select(filters: &[String]) -> Result<Vec<Row>> {
@@ -38,8 +49,10 @@ pub(super) fn select(filters: &[String]) -> Result<Vec<Row>> {
             bytes,
             keys,
             clients,
+            is_authenticated: false,
         }));
     }
+    rows.push(AUTHENTICATED);
     for filter in filters {
         if !rows.iter().any(|row| row.matches(filter)) {
             return Err(format!("{filter:?} selects no row: `--list` prints their names").into());
@@ -61,6 +74,7 @@ impl fmt::Display for Row {
             Operation::Put => "put",
             Operation::Get => "get",
         };
-        write!(f, "{operation}/{}/{}", self.bytes, self.clients)
+        let keys = if self.is_authenticated { "/keys" } else { "" };
+        write!(f, "{operation}/{}/{}{keys}", self.bytes, self.clients)
     }
 }

@@ -10,7 +10,7 @@ use biglock_benches::support::stopwatch::{now, pause};
 use super::Result;
 use super::calls::{Call, Requests};
 use super::figures::Figures;
-use super::nodes::{self, Nodes};
+use super::nodes::{self, Nodes, Site};
 use super::rows::{Operation, Row};
 
 /// The limit for an election, and for writing the keys of a row of reads.
@@ -21,7 +21,7 @@ const FILLING_CLIENTS: usize = 32;
 pub(super) struct Store {
     pub(super) name: &'static str,
     pub(super) program: PathBuf,
-    pub(super) start: fn(program: &Path, scratch: &Path) -> Result<Cluster>,
+    pub(super) start: fn(program: &Path, &Site<'_>, Row) -> Result<Cluster>,
 }
 
 pub(super) struct Cluster {
@@ -44,10 +44,10 @@ pub(super) struct View {
 }
 
 /// Measures for `time`, after a quarter as long in which clients open connections and sessions.
-pub(super) fn measure(store: &Store, row: Row, time: Duration, scratch: &Path) -> Result<Figures> {
+pub(super) fn measure(store: &Store, row: Row, time: Duration, site: &Site<'_>) -> Result<Figures> {
     // The disk must not still work for the turn before.
     rustix::fs::sync();
-    let mut cluster = (store.start)(&store.program, scratch)?;
+    let mut cluster = (store.start)(&store.program, site, row)?;
     if row.operation == Operation::Get {
         cluster.fill(row)?;
     }

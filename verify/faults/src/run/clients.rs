@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use biglock::kv::{Command, Reply};
 use biglock::{Clock, NodeId, Time};
+use biglock_launcher::Namespace;
 use biglock_udp::{ClientConfig, ClientError, KvClient, Swapped};
 use biglock_verify::simulator::linearizable::{self, History};
 use bytes::Bytes;
@@ -19,7 +20,6 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use fastrand::Rng;
 
 use super::cluster::CLUSTER;
-use super::host::Namespace;
 
 /// The number of keys of each round.
 const KEYS: u64 = 5;

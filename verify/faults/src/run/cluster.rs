@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use biglock::{NodeId, Status};
-use biglock_launcher::{Process, Signal, address_list, node_arguments};
+use biglock_launcher::{Namespace, Process, Signal, address_list, node_arguments};
 use biglock_udp::query_status;
 use fastrand::Rng;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
 use super::damage::Damage;
 use super::disk::{Disk, Disks};
-use super::host::{Host, HostId, LAST_NODE, Namespace};
+use super::host::{Host, HostId, LAST_NODE};
 use super::links::Links;
 use super::wire::Wire;
 
@@ -103,7 +103,7 @@ impl Cluster {
     pub fn connect(&mut self, id: HostId) -> anyhow::Result<Namespace> {
         let host = Host::new(id)?;
         self.wire.connect(id, host.cable.try_clone()?);
-        self.hosts.entry(id).or_insert(host).inside.try_clone()
+        Ok(self.hosts.entry(id).or_insert(host).inside.try_clone()?)
     }
 
     /// Switches the machine of a node on or off, as all others see it.

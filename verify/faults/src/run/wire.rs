@@ -16,11 +16,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use biglock::{Clock, Time};
+use biglock_launcher::Namespace;
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
 use fastrand::Rng;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::host::{HostId, NODE_PORT, Namespace};
+use super::host::{HostId, NODE_PORT};
 use super::links::Links;
 
 /// How often the thread checks for new hosts and for the end.
