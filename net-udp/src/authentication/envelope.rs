@@ -40,8 +40,8 @@ thread_local! {
 }
 
 impl Admission {
-    /// Sends the ticket that the sender needs, if it needs one. Returns the content of the datagram,
-    /// or `None` if it only concerned tickets.
+    /// Sends the ticket that the sender needs, if it needs one. Returns the content of the
+    /// datagram, or `None` if it only concerned tickets.
     pub(crate) fn open<'b>(
         &self,
         keys: &Keys,
