@@ -1,35 +1,44 @@
 //! A client of a cluster over UDP. It tolerates lost and duplicated datagrams, and changes of the
-//! leader. `calls` has its methods and its session, `retry` sends a request, `search` finds a
-//! node that answers it, `servers` knows where the nodes are, `binding` keeps the client with one
-//! cluster, `answers` chooses among long answers, `timers` says when a reply is late, and
-//! `progress` explains a timeout.
+//! leader. A *call* is one request with its repetitions. A method of [`Client`] may make several,
+//! for example to open a session before a command.
+//!
+//! | layer | files |
+//! |---|---|
+//! | the methods for users | `handle` with the session, `changes`, `backup`, `kv`, `typed`, `pool` |
+//! | input and output | `requester` with the loop, `socket`, `unread`, `host_names`, `system` |
+//! | plain values for one call | `call`, which holds `search`, `records` and `answers` |
+//! | plain values for all calls | `state`: `servers`, `binding`, `timers`, `upload`, `outbox` |
 
 mod absence;
 mod answers;
 mod backup;
 mod binding;
-mod calls;
+mod call;
 mod changes;
 mod config;
 mod error;
-mod fragments;
+mod handle;
+mod host_names;
 mod kv;
+mod outbox;
 mod pool;
-mod progress;
-mod retry;
+mod records;
+mod requester;
 mod search;
 mod servers;
 pub(crate) mod socket;
+mod state;
 pub(crate) mod status_query;
 pub(crate) mod system;
 mod timers;
 mod typed;
 mod unread;
+mod upload;
 
 pub use backup::RemoteBackup;
-pub use calls::Client;
 pub use config::ClientConfig;
 pub use error::{ClientError, LastResponse};
+pub use handle::Client;
 pub use kv::{KvClient, Swapped, kv_reader};
 pub use pool::{ClientPool, PoolCall};
 pub use status_query::{QueryError, find_node};

@@ -69,13 +69,10 @@ struct Period {
 /// What to do about a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
-    Continue,
-    /// Continue, and ask another node.
-    TooSlow,
-    /// Decline it: it belongs to another call.
-    Leftover,
-    /// Decline it: this sender is ahead.
-    Prefer(Source),
+    /// Receive the rest. If it is too slow, also ask another node.
+    Keep { is_too_slow: bool },
+    /// The `preferred` sender is ahead. Without one, the transfer belongs to another call.
+    Decline { preferred: Option<Source> },
 }
 
 impl Answers {
@@ -111,7 +108,7 @@ impl Answers {
     pub(super) fn choose(&mut self, now: Time, from: Source, state: &Incomplete<'_>) -> Choice {
         let call = codec::request_of_reply(state.beginning);
         if call.is_some_and(|(client, xid)| (client, xid as u32) != self.call) {
-            return Choice::Leftover;
+            return Choice::Decline { preferred: None };
         }
         let missing = state.total - state.arrived;
         // The reassembler forgets an idle transfer, which then begins again.
@@ -132,10 +129,12 @@ impl Answers {
             .from
             .iter()
             .find(|(_, other)| self.beats(now, other, &answer));
-        let choice = match better.map(|(source, _)| *source) {
-            Some(ahead) if had_trial => Choice::Prefer(ahead),
-            None if self.is_too_slow(now, missing) => Choice::TooSlow,
-            _ => Choice::Continue,
+        let preferred = better.map(|(source, _)| *source);
+        let choice = if preferred.is_some() && had_trial {
+            Choice::Decline { preferred }
+        } else {
+            let is_too_slow = preferred.is_none() && self.is_too_slow(now, missing);
+            Choice::Keep { is_too_slow }
         };
         self.from.insert(from, answer);
         choice

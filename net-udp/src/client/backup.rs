@@ -8,9 +8,10 @@ use std::time::Duration;
 use biglock::{DiskCondition, NodeId, Time};
 use bytes::{Buf, Bytes};
 
-use super::calls::Client;
 use super::error::{ClientError, LastResponse};
-use super::retry::{Requester, Target};
+use super::handle::Client;
+use super::requester::Requester;
+use super::search::Target;
 use super::status_query::query_details_with_keys;
 use crate::codec::{AnyAsk, BackupReply, MAX_CHUNK, MAX_CONTENT, Outcome};
 use crate::random;
@@ -48,7 +49,8 @@ impl Client {
     /// If there is no answer in time, or the nodes fail or run a release without backups.
     pub fn backup(&mut self, max_wait: Duration) -> Result<RemoteBackup<'_>, ClientError> {
         let (members, leader) = self.members()?;
-        let mut nodes = Vec::from_iter(members.into_keys().filter(|id| self.requester.knows(*id)));
+        let mut nodes = Vec::from_iter(members.into_keys());
+        nodes.retain(|id| self.requester.address(*id).is_some());
         nodes.sort_by_key(|id| Some(*id) == leader);
         let mut backup = RemoteBackup {
             requester: &mut self.requester,
@@ -84,6 +86,27 @@ pub struct RemoteBackup<'a> {
     unread: Bytes,
 }
 
+/// What the failed attempts at the first chunk have shown.
+#[derive(Default)]
+struct Attempts {
+    /// The latest response of a busy node.
+    busy: Option<LastResponse>,
+    /// The nodes that were at work at the end of their latest attempt.
+    working: BTreeMap<NodeId, LastResponse>,
+    /// How many attempts each node has ignored although it runs.
+    ignored: BTreeMap<NodeId, u32>,
+    /// Why a node was given up.
+    failure: Option<ClientError>,
+}
+
+/// The last response before this error, if the error is a timeout.
+fn heard(error: &ClientError) -> Option<LastResponse> {
+    match error {
+        ClientError::TimedOut { heard, .. } => Some(*heard),
+        _ => None,
+    }
+}
+
 impl RemoteBackup<'_> {
     /// The node that sends it.
     pub fn node(&self) -> NodeId {
@@ -97,70 +120,71 @@ impl RemoteBackup<'_> {
 
     /// Asks these nodes in turn, until one sends the first chunk.
     fn begin(&mut self, mut nodes: Vec<NodeId>, max_wait: Duration) -> Result<(), ClientError> {
-        let (now, timeout) = (self.requester.now(), self.requester.config.timeout);
+        let (now, timeout) = (self.requester.now(), self.requester.config().timeout);
         let (attempt, limit) = (timeout / ATTEMPTS_PER_TIMEOUT, now + max_wait.max(timeout));
-        let (mut until, mut response) = (now + timeout, LastResponse::Nothing);
-        let (mut ignored, mut failure) = (BTreeMap::new(), None);
-        // The nodes that were at work at the end of their latest attempt.
-        let mut working = BTreeMap::new();
+        let (mut until, mut attempts) = (now + timeout, Attempts::default());
         while let Some(&node) = nodes.first().filter(|_| self.requester.now() < until) {
             self.node = node;
-            let was_working = working.remove(&node).is_some();
-            match self.fetch(self.requester.now() + attempt) {
-                Ok(()) => return Ok(()),
-                Err(ClientError::TimedOut {
-                    heard: busy @ LastResponse::Busy(_),
-                    ..
-                }) => {
-                    (until, response) = (limit.min(self.requester.now() + timeout), busy);
-                    ignored.remove(&node);
-                    if nodes.len() > 1 && self.has_hung_disk(attempt) {
-                        nodes.rotate_left(1);
-                    }
+            let Err(error) = self.fetch(self.requester.now() + attempt) else {
+                return Ok(());
+            };
+            // The timeout begins again after each answer: a busy node's, or a failure.
+            if heard(&error).is_none_or(|heard| matches!(heard, LastResponse::Busy(_))) {
+                until = limit.min(self.requester.now() + timeout);
+            }
+            self.choose_next(&mut nodes, &mut attempts, error, attempt);
+        }
+        let is_busy = attempts.busy.is_some() && until == limit;
+        let heard = attempts.busy.or(attempts.working.into_values().next());
+        let timed_out = ClientError::TimedOut {
+            timeout: if is_busy { limit.since(now) } else { timeout },
+            heard: heard.unwrap_or(LastResponse::Nothing),
+            may_have_run: false,
+        };
+        Err(attempts.failure.filter(|_| !is_busy).unwrap_or(timed_out))
+    }
+
+    /// Records a failed attempt at the first of `nodes`. That node stays first, moves to the end,
+    /// or is removed. A check of the node may take the time `wait`.
+    fn choose_next(
+        &mut self,
+        nodes: &mut Vec<NodeId>,
+        attempts: &mut Attempts,
+        error: ClientError,
+        wait: Duration,
+    ) {
+        let was_working = attempts.working.remove(&self.node).is_some();
+        let ignored = attempts.ignored.entry(self.node).or_default();
+        match heard(&error) {
+            busy @ Some(LastResponse::Busy(_)) => {
+                (attempts.busy, *ignored) = (busy, 0);
+                if nodes.len() > 1 && self.has_hung_disk(wait) {
+                    nodes.rotate_left(1);
                 }
-                Err(ClientError::TimedOut {
-                    heard: heard @ (LastResponse::Working(_) | LastResponse::AnswerInTransit(_)),
-                    ..
-                }) => {
-                    working.insert(node, heard);
-                    ignored.remove(&node);
-                    // Its snapshot may have become ready only at the end of this attempt.
-                    if was_working {
-                        nodes.rotate_left(1);
-                    }
+            }
+            Some(heard @ (LastResponse::Working(_) | LastResponse::AnswerInTransit(_))) => {
+                attempts.working.insert(self.node, heard);
+                *ignored = 0;
+                // The snapshot may have become ready just now, so the node gets a second attempt.
+                if was_working {
+                    nodes.rotate_left(1);
                 }
-                Err(ClientError::TimedOut {
-                    heard: LastResponse::OtherCluster(_),
-                    ..
-                }) => nodes.rotate_left(1),
-                Err(ClientError::TimedOut { .. }) => {
-                    let count: &mut u32 = ignored.entry(node).or_default();
-                    *count += u32::from(self.is_running(attempt));
-                    if *count < IGNORED_ATTEMPTS {
-                        nodes.rotate_left(1);
-                    } else {
-                        failure.get_or_insert(ClientError::Unsupported("backups"));
-                        nodes.remove(0);
-                    }
-                }
-                Err(other) => {
-                    failure = Some(other);
-                    until = limit.min(self.requester.now() + timeout);
+            }
+            Some(LastResponse::OtherCluster(_)) => nodes.rotate_left(1),
+            Some(_) => {
+                *ignored += u32::from(self.is_running(wait));
+                if *ignored < IGNORED_ATTEMPTS {
+                    nodes.rotate_left(1);
+                } else {
+                    (attempts.failure).get_or_insert(ClientError::Unsupported("backups"));
                     nodes.remove(0);
                 }
             }
+            None => {
+                attempts.failure = Some(error);
+                nodes.remove(0);
+            }
         }
-        let is_busy = response != LastResponse::Nothing && until == limit;
-        if response == LastResponse::Nothing {
-            response = working.into_values().next().unwrap_or(response);
-        }
-        Err(failure
-            .filter(|_| !is_busy)
-            .unwrap_or(ClientError::TimedOut {
-                timeout: if is_busy { limit.since(now) } else { timeout },
-                heard: response,
-                may_have_run: false,
-            }))
     }
 
     /// Whether the node answers a request that every release knows.
@@ -172,7 +196,7 @@ impl RemoteBackup<'_> {
 
     /// Whether the node has waited for its disk for a whole timeout. It stays busy meanwhile.
     fn has_hung_disk(&self, wait: Duration) -> bool {
-        let config = &self.requester.config;
+        let config = self.requester.config();
         let query = |at| query_details_with_keys(at, config.cluster, wait, config.keys.as_ref());
         let address = self.requester.address(self.node);
         let disk = address.and_then(|at| query(at).ok()??.disk);
@@ -203,7 +227,7 @@ impl RemoteBackup<'_> {
         }
         self.received += self.unread.len() as u64;
         let took = self.requester.now().since(begun);
-        let timeout = self.requester.config.timeout;
+        let timeout = self.requester.config().timeout;
         self.fastest = self.fastest.min(took);
         self.chunk_length = next_length(self.chunk_length, took, self.fastest, timeout);
         Ok(())
@@ -225,7 +249,7 @@ fn next_length(length: u32, took: Duration, fastest: Duration, timeout: Duration
 impl Read for RemoteBackup<'_> {
     fn read(&mut self, output: &mut [u8]) -> io::Result<usize> {
         if self.unread.is_empty() && self.received < self.total {
-            let until = self.requester.now() + self.requester.config.timeout;
+            let until = self.requester.now() + self.requester.config().timeout;
             self.fetch(until).map_err(io::Error::other)?;
         }
         (&mut self.unread).reader().read(output)

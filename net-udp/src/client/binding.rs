@@ -87,11 +87,16 @@ impl Binding {
         self.absence.as_mut()?.begin_round(now)
     }
 
-    /// Records a part of a long message. It has no tag, and other replies may wait behind it.
-    /// Other clusters acknowledge a request too, but their refusals are short.
-    pub(super) fn on_part(&mut self, address: SocketAddr, is_answer: bool) {
-        self.absence
-            .take_if(|_| is_answer || self.proved_at == Some(address));
+    /// A part of a long answer has no tag, and other replies may wait behind it. It counts for the
+    /// client's cluster, because other clusters only send short refusals.
+    pub(super) fn on_part_of_answer(&mut self) {
+        self.absence = None;
+    }
+
+    /// Other clusters acknowledge a long request too. So an ack counts only from the address at
+    /// which the client's cluster has proved a leader.
+    pub(super) fn on_ack(&mut self, address: SocketAddr) {
+        self.absence.take_if(|_| self.proved_at == Some(address));
     }
 
     pub(super) fn on_reply(

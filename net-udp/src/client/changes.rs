@@ -6,9 +6,9 @@ use std::time::Duration;
 use biglock::raft::{BadChange, Change};
 use biglock::{NodeId, Time};
 
-use super::calls::{Client, MemberList};
 use super::error::ClientError;
-use super::retry::Target;
+use super::handle::{Client, MemberList};
+use super::search::Target;
 use super::status_query::find_node;
 use crate::codec::{AnyAsk, Outcome, Refused};
 use crate::peers::NodeAddress;
@@ -131,7 +131,7 @@ impl Client {
         if found.iter().any(|ip| is_listed_at(id, *ip, &members)) {
             return true;
         }
-        let (config, wait) = (&self.requester.config, left().min(LONGEST));
+        let (config, wait) = (self.requester.config(), left().min(LONGEST));
         find_node(name, config.cluster, wait, config.keys.as_ref()).is_ok_and(|(_, report)| {
             let status = report.status;
             status.id == id && (status.members.contains(&id) || status.learners.contains(&id))

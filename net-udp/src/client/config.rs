@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use biglock::NodeId;
 
-use crate::authentication::{Keys, is_max_datagram};
+use crate::authentication::{self, Keys, is_max_datagram};
 use crate::codec::{MAX_DATAGRAM, SAFE_DATAGRAM};
 use crate::peers::NodeAddress;
 
@@ -92,6 +92,11 @@ impl ClientConfig {
         let highest = u64::MAX - self.addresses.len() as u64..u64::MAX;
         let others = highest.map(NodeId).zip(self.addresses.clone());
         servers.chain(self.hosts.clone()).chain(others).collect()
+    }
+
+    /// How many bytes of a datagram of this length remain beside its authentication.
+    pub(super) fn room(&self, length: usize) -> usize {
+        authentication::room(self.keys.is_some(), length)
     }
 
     /// Returns what is invalid.

@@ -5,9 +5,9 @@ use biglock::kv::{Command, KeyPage, KvStore, Reply};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use super::calls::Client;
 use super::config::ClientConfig;
 use super::error::ClientError;
+use super::handle::Client;
 use crate::codec::kv_questions::{self, Digest, Question, decode_marked, digest, encode_marked};
 use crate::codec::{MAX_CONTENT, MAX_LONG};
 

@@ -41,6 +41,16 @@ pub(super) enum Target {
     Only(NodeId),
 }
 
+impl Target {
+    /// The one node that may answer, if the request has one.
+    pub(super) fn only(self) -> Option<NodeId> {
+        match self {
+            Target::Only(id) => Some(id),
+            _ => None,
+        }
+    }
+}
+
 /// What the client must do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -105,7 +115,6 @@ pub(super) struct Search {
     latest_part: Option<(NodeId, Time)>,
     longest_pause: Duration,
     hops: u32,
-    last_response: LastResponse,
     steps: Vec<Step>,
 }
 
@@ -134,7 +143,6 @@ impl Search {
             latest_part: None,
             longest_pause: Duration::ZERO,
             hops: 0,
-            last_response: LastResponse::Nothing,
             steps: Vec::new(),
         };
         search.send_to(now, first);
@@ -164,16 +172,12 @@ impl Search {
         !matches!(self.info.target, Target::Only(id) if id != from)
     }
 
-    pub(super) fn is_for_one_node(&self) -> bool {
-        matches!(self.info.target, Target::Only(_))
+    pub(super) fn target(&self) -> Target {
+        self.info.target
     }
 
     pub(super) fn current(&self) -> NodeId {
         self.current
-    }
-
-    pub(super) fn last_response(&self) -> LastResponse {
-        self.last_response
     }
 
     /// Whether the time of this request shows how long the cluster usually takes.
@@ -189,7 +193,7 @@ impl Search {
 
     /// The latest copy has reached this node, and not the one for which it was meant.
     pub(super) fn on_other_node(&mut self, now: Time, id: NodeId) {
-        if self.is_for_one_node() {
+        if self.info.target.only().is_some() {
             return self.leave(now, CopyState::Refused);
         }
         self.tried.remove(&self.current);
@@ -260,15 +264,22 @@ impl Search {
         self.leave(now, CopyState::Closed);
     }
 
-    /// A node has answered the request, or a query. The answer is [not final](is_final).
-    pub(super) fn on_answer(&mut self, now: Time, from: NodeId, outcome: &Outcome, to_query: bool) {
+    /// A node has answered the request, or a query. The answer is [not final](is_final). Returns
+    /// the refusal that would explain a timeout, if the answer is one.
+    pub(super) fn on_answer(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        outcome: &Outcome,
+        to_query: bool,
+    ) -> Option<LastResponse> {
         self.closed.remove(&from);
         // A node that has no leader, or another one, may still serve such a request.
         if to_query && self.info.target != Target::Leader && !self.all_queried.contains(&from) {
-            return;
+            return None;
         }
         let is_current = from == self.current;
-        self.last_response = match *outcome {
+        let refusal = match *outcome {
             Outcome::NotLeader {
                 leader: Some((leader, _)),
             } => return self.on_leader(now, from, leader),
@@ -276,15 +287,14 @@ impl Search {
                 if is_current && self.is_open() {
                     self.state = CopyState::InProgress;
                 }
-                return;
+                return None;
             }
             Outcome::Busy => {
                 if is_current {
                     self.state = CopyState::Busy;
                     self.retry_soon(now);
                 }
-                self.last_response = LastResponse::Busy(from);
-                return;
+                return Some(LastResponse::Busy(from));
             }
             Outcome::Undecided => LastResponse::Undecided(from),
             Outcome::Refused(_) => LastResponse::Removed(from),
@@ -294,16 +304,17 @@ impl Search {
         if is_current {
             self.leave(now, CopyState::Refused);
         }
+        Some(refusal)
     }
 
     /// A node has named the leader, which may be the node itself (rule 1).
-    fn on_leader(&mut self, now: Time, from: NodeId, leader: NodeId) {
+    fn on_leader(&mut self, now: Time, from: NodeId, leader: NodeId) -> Option<LastResponse> {
         let is_current = from == self.current;
         if is_current && self.state == CopyState::Unknown {
             self.state = CopyState::NodeRuns;
         }
         if self.info.target != Target::Leader {
-            return;
+            return None;
         }
         self.named = self.nodes.get(&leader).copied();
         let has_request = leader == self.current && self.is_open();
@@ -311,14 +322,13 @@ impl Search {
         let may_lead = from == leader || !self.tried.contains(&leader);
         if self.named.is_some() && !has_request && may_lead && self.hops < MAX_HOPS {
             self.hops += 1;
-            return self.send_to(now, leader);
-        }
-        if from != leader && self.last_response != LastResponse::Busy(leader) {
-            self.last_response = LastResponse::SilentLeader { from, leader };
+            self.send_to(now, leader);
+            return None;
         }
         if is_current && from != leader {
             self.leave(now, CopyState::Refused);
         }
+        (from != leader).then_some(LastResponse::SilentLeader { from, leader })
     }
 
     /// Repeats the request, to the same node or to another one.

@@ -4,17 +4,13 @@
 //! has answered there last, so it may be that of a service, or a name for all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::net::{SocketAddr, UdpSocket};
-use std::time::Duration;
+use std::net::SocketAddr;
 
-use biglock::{Clock, NodeId, Time};
+use biglock::{NodeId, Time};
 
 use super::config::ClientConfig;
-use super::error::ClientError;
 use crate::codec::MemberInfo;
-use crate::locked_state::lookups::{Lookups, Subject};
-use crate::peers::{HostLookups, Hosts, NodeAddress, Resolver, Route, canonical, usable};
+use crate::peers::{Hosts, NodeAddress, Route, canonical};
 
 /// The maximum number of nodes whose addresses are learned.
 const MAX_LEARNED: usize = 64;
@@ -27,6 +23,8 @@ const MAX_TIMEOUTS: (u32, u32) = (0, 1);
 pub(super) struct Servers {
     /// The address of the client's socket.
     local: SocketAddr,
+    /// Whether an IP address belongs to another machine. Only the system knows that.
+    is_remote: fn(SocketAddr) -> bool,
     /// The configured addresses. Those without a number have one of the highest.
     listed: Vec<(NodeId, NodeAddress)>,
     /// The addresses that nodes have named. They are tried after the configured ones.
@@ -42,10 +40,6 @@ pub(super) struct Servers {
     hosts: Hosts,
     /// When each host name was last resolved.
     resolved: BTreeMap<NodeAddress, Time>,
-    lookups: Lookups,
-    resolver: Box<dyn HostLookups>,
-    /// Why a lookup of a name has failed. An `io::Error` is not unwind safe.
-    failures: BTreeMap<NodeAddress, (io::ErrorKind, String)>,
     /// Each node with an IP address. It follows from the fields above.
     routes: BTreeMap<NodeId, Route>,
 }
@@ -54,7 +48,7 @@ impl Servers {
     pub(super) fn new(
         config: &ClientConfig,
         local: SocketAddr,
-        resolver: Box<dyn HostLookups>,
+        is_remote: fn(SocketAddr) -> bool,
     ) -> Servers {
         let mut servers = Servers {
             local,
@@ -66,12 +60,9 @@ impl Servers {
             source: None,
             hosts: Hosts::default(),
             resolved: BTreeMap::new(),
-            lookups: Lookups::default(),
-            resolver,
-            failures: BTreeMap::new(),
+            is_remote,
             routes: BTreeMap::new(),
         };
-        servers.lookups.set_hosts(servers.names(None));
         servers.merge();
         servers
     }
@@ -84,6 +75,11 @@ impl Servers {
     /// The address to which requests for this node are sent.
     pub(super) fn address(&self, id: NodeId) -> Option<SocketAddr> {
         self.routes.get(&id)?.current()
+    }
+
+    /// Whether this node has an IP address.
+    pub(super) fn knows(&self, id: NodeId) -> bool {
+        self.address(id).is_some()
     }
 
     /// Whether this is an address of any node.
@@ -126,83 +122,12 @@ impl Servers {
         Some(listed[self.fallback])
     }
 
-    /// Waits until this node has an IP address, or any node. Returns the first such node.
-    ///
-    /// # Errors
-    /// If the lookups fail or take too long, or the node is not listed.
-    pub(super) fn await_address(
-        &mut self,
-        only: Option<NodeId>,
-        clock: &Clock,
-        until: Time,
-    ) -> Result<NodeId, ClientError> {
-        let is_wanted = |id: &NodeId| only.is_none_or(|only| only == *id);
-        if !self.routes.keys().any(is_wanted) {
-            self.hurry();
+    /// Stores the IP addresses that a lookup has found.
+    pub(super) fn on_resolved(&mut self, now: Time, name: NodeAddress, found: &[SocketAddr]) {
+        if self.hosts.insert(&name, found) {
+            self.merge();
         }
-        let mut wait = Duration::ZERO;
-        loop {
-            self.look_up(clock, wait);
-            if let Some(id) = self.nodes().find(is_wanted) {
-                return Ok(id);
-            }
-            let mut names = self.names(only).into_iter();
-            let Some(name) = names.find(|name| self.lookups.is_running(name)) else {
-                return Err(only.map_or_else(|| self.failure(), ClientError::UnknownServer));
-            };
-            wait = until.since(clock.now());
-            if wait.is_zero() {
-                let source = Resolver::timed_out();
-                return Err(ClientError::Unresolved { name, source });
-            }
-        }
-    }
-
-    /// Why no node has an IP address.
-    fn failure(&self) -> ClientError {
-        match self.failures.first_key_value() {
-            Some((name, (kind, why))) => ClientError::Unresolved {
-                name: name.clone(),
-                source: io::Error::new(*kind, why.as_str()),
-            },
-            None => ClientError::Config("no server has an address".into()),
-        }
-    }
-
-    /// Begins the lookups that are due, and stores the results of those that have ended. Waits up
-    /// to `wait` for the first result. After a failure, a host keeps its latest addresses.
-    pub(super) fn look_up(&mut self, clock: &Clock, mut wait: Duration) {
-        while let Some(Subject::Host(name)) = self.lookups.begin(clock.now()) {
-            self.resolver.begin(&name);
-        }
-        while let Some((name, found)) = self.resolver.next(std::mem::take(&mut wait)) {
-            let found = found.and_then(|found| usable(found, self.local));
-            let subject = Subject::Host(name.clone());
-            self.lookups.finish(clock.now(), &subject, &found);
-            if found.is_ok() {
-                self.resolved.insert(name.clone(), clock.now());
-            }
-            match found {
-                Ok(found) if self.hosts.insert(&name, &found) => self.merge(),
-                Ok(_) => {}
-                Err(why) => drop(self.failures.insert(name, (why.kind(), why.to_string()))),
-            }
-        }
-    }
-
-    /// Resolves all host names again as soon as possible.
-    pub(super) fn hurry(&mut self) {
-        for name in self.names(None) {
-            self.lookups.hurry(&name);
-        }
-    }
-
-    /// The host names that are listed for this node, or all.
-    fn names(&self, only: Option<NodeId>) -> BTreeSet<NodeAddress> {
-        let listed = self.listed.iter();
-        let names =
-            listed.filter(|(id, at)| at.ip().is_none() && only.is_none_or(|only| only == *id));
-        names.map(|(_, name)| name.clone()).collect()
+        self.resolved.insert(name, now);
     }
 
     /// Records a reply of this node from this address.
@@ -275,7 +200,7 @@ impl Servers {
         }
         let address = canonical(address);
         // It means the loopback of the node's machine. Here, another cluster may listen there.
-        let is_foreign = address.ip().is_loopback() && source.is_some_and(is_of_another_machine);
+        let is_foreign = address.ip().is_loopback() && source.is_some_and(self.is_remote);
         (!is_foreign).then_some(address)
     }
 
@@ -306,13 +231,6 @@ impl Servers {
             self.routes.entry(id).or_default().set(ips);
         }
     }
-}
-
-/// Whether this machine lacks that IP address. Nothing is sent.
-fn is_of_another_machine(mut address: SocketAddr) -> bool {
-    address.set_port(0);
-    !address.ip().is_loopback()
-        && UdpSocket::bind(address).is_err_and(|why| why.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
 #[cfg(test)]

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use biglock::Clock;
 
+use super::outbox::{Outbox, Transmit};
 use crate::authentication::{self, Keys, Refused, Tickets};
-use crate::codec::STATUS_DATAGRAM;
+use crate::codec::{NO_NODE, STATUS_DATAGRAM};
+use crate::fragment::Packet;
 use crate::random;
-use crate::socket::batch::{Batch, Joiner};
-use crate::socket::{ClientDatagrams, ReceivedBatch, Socket, is_timeout};
+use crate::socket::batch::Batch;
+use crate::socket::{ClientDatagrams, ReceivedBatch, Socket, is_timeout, with_joiner};
 
 /// A socket that authenticates datagrams if there are keys.
 pub(crate) struct ClientSocket<S: ?Sized = Socket> {
@@ -87,20 +89,33 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
         received.ok()
     }
 
-    /// How many bytes of a datagram of this length can be used.
-    pub(super) fn room(&self, length: usize) -> usize {
-        authentication::room(self.keys.is_some(), length)
-    }
-
     /// Sends a datagram. With keys, it may have to wait for a ticket of its receiver.
     pub(crate) fn send(&mut self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
         self.seal(datagram, to, |socket, bytes| socket.send_bytes(bytes, to))
     }
 
-    /// The same as a part of a batch. The last batch stays in the joiner.
-    pub(super) fn send_joined(&mut self, joiner: &mut Joiner<'_>, datagram: &[u8], to: SocketAddr) {
-        self.seal(datagram, to, |socket, bytes| {
-            joiner.push(bytes, |batch| socket.send_batch(batch, to));
+    /// Sends all that is in the outbox. A datagram that the system refuses counts as lost.
+    pub(super) fn flush(&mut self, outbox: &mut Outbox) {
+        let cluster = outbox.cluster;
+        for (to, transmit) in outbox.drain() {
+            match transmit {
+                Transmit::Datagram(datagram) => drop(self.send(&datagram, to)),
+                Transmit::Parts(packets) => self.send_parts(cluster, packets, to),
+            }
+        }
+    }
+
+    /// Sends parts of a long request in as few batches as possible.
+    fn send_parts(&mut self, cluster: u64, packets: Vec<Packet>, to: SocketAddr) {
+        with_joiner(|buffer, joiner| {
+            for mut packet in packets {
+                if let Ok(datagram) = packet.part().encode(buffer, cluster, NO_NODE, NO_NODE) {
+                    self.seal(datagram, to, |socket, bytes| {
+                        joiner.push(bytes, |batch| socket.send_batch(batch, to));
+                    });
+                }
+            }
+            joiner.flush(|batch| self.send_batch(batch, to));
         });
     }
 

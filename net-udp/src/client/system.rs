@@ -1,7 +1,7 @@
 //! What a client needs from the operating system. Models replace it.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 
 use biglock::Clock;
 use biglock::lock::opaque_debug;
@@ -62,4 +62,11 @@ fn open_socket(config: &ClientConfig) -> io::Result<(Socket, SocketAddr)> {
     } else {
         bind(any_address(true))
     }
+}
+
+/// Whether this machine lacks the IP address. Nothing is sent.
+pub(super) fn is_of_another_machine(mut address: SocketAddr) -> bool {
+    address.set_port(0);
+    !address.ip().is_loopback()
+        && UdpSocket::bind(address).is_err_and(|why| why.kind() == io::ErrorKind::AddrNotAvailable)
 }

@@ -7,9 +7,9 @@ use biglock::typed::{self, Command, Queryable, State, Typed, TypedError};
 use bytes::Bytes;
 use thiserror::Error;
 
-use super::calls::Client;
 use super::config::ClientConfig;
 use super::error::ClientError;
+use super::handle::Client;
 
 /// A reader that answers the queries of a [`TypedClient`]. Pass it to
 /// [`UdpTransport::with_reader`](crate::UdpTransport::with_reader), and a clone of `state` to the

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use super::config::ClientConfig;
 use super::error::ClientError;
 use super::pool;
-use super::retry::{Requester, Target};
+use super::requester::Requester;
+use super::search::Target;
 use super::system::ClientSystem;
 use crate::codec::{AnyAsk, MemberInfo, Outcome, Refused};
 
@@ -157,13 +158,13 @@ impl Client {
 
     /// The time until which a session lives if it is used now.
     fn lives_until(&self) -> Time {
-        self.requester.now() + self.requester.config.patience
+        self.requester.now() + self.requester.config().patience
     }
 
     /// Opens a session. If the reply is lost, the next attempt opens another session, and the first
     /// one expires.
     fn open(&mut self, until: Time) -> Result<u64, ClientError> {
-        let patience = self.requester.config.patience;
+        let patience = self.requester.config().patience;
         let open = AnyAsk::Session(SessionRequest::Open { patience });
         match self.request(open, Target::Leader, until)? {
             Outcome::Session(SessionReply::Opened { session }) => Ok(session),
@@ -273,7 +274,7 @@ impl Client {
 
     /// The deadline of a call that begins now. It is now if a pool must not send the call.
     pub(super) fn until(&self) -> Time {
-        self.requester.now() + pool::time_for_call(self.requester.config.timeout)
+        self.requester.now() + pool::time_for_call(self.requester.config().timeout)
     }
 
     /// Makes one request of a call. A pool learns from the result how much time its calls need.
@@ -283,7 +284,7 @@ impl Client {
         target: Target,
         until: Time,
     ) -> Result<Outcome, ClientError> {
-        let (begun, timeout) = (self.requester.now(), self.requester.config.timeout);
+        let (begun, timeout) = (self.requester.now(), self.requester.config().timeout);
         let result = self.requester.request(ask, target, until);
         let took = self.requester.now().since(begun);
         pool::record_request(&result, timeout, until.since(begun), took);
@@ -294,7 +295,7 @@ impl Client {
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client")
-            .field("config", &self.requester.config)
+            .field("config", self.requester.config())
             .field("session", &self.session.as_ref().map(|session| session.id))
             .finish_non_exhaustive()
     }

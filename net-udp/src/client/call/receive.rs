@@ -1,0 +1,226 @@
+//! The datagrams that arrive during a call. Each is decoded and stored at once. The call then
+//! reacts once to a whole [`Burst`], so that a long answer costs few acks.
+
+use std::net::SocketAddr;
+
+use biglock::{NodeId, Time};
+
+use super::{Call, Destination};
+use crate::client::answers::Choice;
+use crate::client::records::Stage;
+use crate::client::state::payload_size;
+use crate::codec::{self, ClientReply, Content, Fragment, NO_NODE, Outcome, Part};
+use crate::fragment::Source;
+
+/// What a datagram was, and the node that sent it.
+pub(in crate::client) enum Arrived {
+    /// A reply, or the last fragment of one.
+    Reply(NodeId, ClientReply),
+    /// A fragment of a long answer, or the handshake for one.
+    PartOfAnswer { from: NodeId, is_too_slow: bool },
+    /// A fragment of a transfer that is complete or declined, perhaps for a `preferred` sender.
+    Unwanted {
+        from: NodeId,
+        preferred: Option<Source>,
+    },
+    /// An ack for a part of the request, or the reply to its handshake.
+    Ack(NodeId),
+    /// An ack or a handshake reply from an address that the upload has left.
+    LateAck(NodeId),
+    /// A datagram that is invalid, or has nothing for the search.
+    Other,
+}
+
+/// The summary of the datagrams that were read without a wait between them.
+pub(in crate::client) struct Burst {
+    /// The last datagram that has advanced the call, or else the first one, and its source.
+    arrived: Arrived,
+    address: SocketAddr,
+    /// The last sender for which another answer was declined, and the last one that is too slow.
+    preferred_sender: Option<Source>,
+    slow_sender: Option<NodeId>,
+}
+
+impl Arrived {
+    fn preferred_sender(&self) -> Option<Source> {
+        match *self {
+            Arrived::Unwanted { preferred, .. } => preferred,
+            _ => None,
+        }
+    }
+
+    fn slow_sender(&self) -> Option<NodeId> {
+        match *self {
+            Arrived::PartOfAnswer { from, is_too_slow } => is_too_slow.then_some(from),
+            _ => None,
+        }
+    }
+}
+
+impl Burst {
+    pub(in crate::client) fn new(arrived: Arrived, address: SocketAddr) -> Burst {
+        Burst {
+            preferred_sender: arrived.preferred_sender(),
+            slow_sender: arrived.slow_sender(),
+            arrived,
+            address,
+        }
+    }
+
+    /// Whether a transfer is under way, so that further datagrams may have arrived.
+    pub(in crate::client) fn expects_more(&self) -> bool {
+        use Arrived::{Ack, PartOfAnswer, Unwanted};
+        matches!(self.arrived, PartOfAnswer { .. } | Unwanted { .. } | Ack(_))
+    }
+
+    pub(in crate::client) fn add(&mut self, arrived: Arrived, address: SocketAddr) {
+        self.preferred_sender = arrived.preferred_sender().or(self.preferred_sender);
+        self.slow_sender = arrived.slow_sender().or(self.slow_sender);
+        if let Arrived::Reply(..) | Arrived::PartOfAnswer { .. } | Arrived::Ack(_) = arrived {
+            (self.arrived, self.address) = (arrived, address);
+        }
+    }
+}
+
+impl Call<'_> {
+    /// Decodes a datagram, and passes a part of a long message to its transfer. The result belongs
+    /// into the [`Burst`] for [`on_burst`](Call::on_burst).
+    pub(in crate::client) fn on_datagram(
+        &mut self,
+        now: Time,
+        datagram: &[u8],
+        address: SocketAddr,
+    ) -> Arrived {
+        let cluster = self.client.config.cluster;
+        match codec::decode_part(datagram, cluster) {
+            Ok(Some((from, NO_NODE, part))) => self.on_part(now, (from, address), part),
+            Ok(None) => {
+                if let Ok((from, reply)) = codec::decode_client_reply(datagram, cluster) {
+                    return Arrived::Reply(from, reply);
+                }
+                if codec::decode_report(datagram, cluster).is_ok() {
+                    self.client.upload.on_status_report();
+                }
+                Arrived::Other
+            }
+            _ => Arrived::Other,
+        }
+    }
+
+    fn on_part(&mut self, now: Time, sender @ (from, address): Source, part: Part<'_>) -> Arrived {
+        match part {
+            Part::Greeting { number, length } => {
+                let reply = Part::handshake_reply(number, length, self.client.receive_buffer);
+                self.client.outbox.push_part(sender, &reply);
+                let is_too_slow = false;
+                Arrived::PartOfAnswer { from, is_too_slow }
+            }
+            Part::Piece(fragment) => self.on_fragment(now, sender, &fragment),
+            ack if self.client.upload.goes_to(address) => {
+                self.client.upload.on_ack(now, &ack);
+                Arrived::Ack(from)
+            }
+            _ => Arrived::LateAck(from),
+        }
+    }
+
+    fn on_fragment(&mut self, now: Time, sender: Source, fragment: &Fragment<&[u8]>) -> Arrived {
+        self.answers.count(now, fragment.bytes.len());
+        match self.client.reassembler.add(now, sender, fragment) {
+            Err(_) => Arrived::Other,
+            Ok(None) => self.keep_or_decline(now, sender),
+            Ok(Some(content)) => {
+                self.answers.remove(sender);
+                match codec::decode_content(content, sender.0, NO_NODE) {
+                    Ok(Content::Reply(reply)) => Arrived::Reply(sender.0, reply),
+                    _ => Arrived::Other,
+                }
+            }
+        }
+    }
+
+    /// Declines the transfer of this sender, unless the call needs the rest of it.
+    fn keep_or_decline(&mut self, now: Time, sender @ (from, _): Source) -> Arrived {
+        let Some(transfer) = self.client.reassembler.incomplete(sender) else {
+            let preferred = None;
+            return Arrived::Unwanted { from, preferred };
+        };
+        match self.answers.choose(now, sender, &transfer) {
+            Choice::Keep { is_too_slow } => Arrived::PartOfAnswer { from, is_too_slow },
+            Choice::Decline { preferred } => {
+                self.answers.remove(sender);
+                self.client.reassembler.decline(sender);
+                Arrived::Unwanted { from, preferred }
+            }
+        }
+    }
+
+    /// Acknowledges a burst, and reacts to it. Returns the final answer, if the burst has it.
+    pub(in crate::client) fn on_burst(&mut self, now: Time, burst: Burst) -> Option<Outcome> {
+        self.client.send_acks();
+        if let Some((node, address)) = burst.preferred_sender
+            && self.search.follow_sender(node)
+        {
+            let address = Some(address);
+            self.destination = Destination { node, address };
+        }
+        if let Some(node) = burst.slow_sender {
+            self.search.on_slow_sender(now, node);
+        }
+        let address = burst.address;
+        match burst.arrived {
+            Arrived::Reply(from, reply) => {
+                self.client.upload.permit_copy();
+                if reply.client == self.client.id {
+                    return self.on_reply(now, (from, address), reply);
+                }
+            }
+            Arrived::PartOfAnswer { from, .. } => self.on_part_of_answer(now, (from, address)),
+            // On a slow link, the answer waits behind such fragments, so the search waits too.
+            Arrived::Unwanted { from, .. } => self.search.on_part_of_answer(now, from),
+            Arrived::Ack(from) => {
+                self.record_ack(now, (from, address));
+                self.client.binding.on_ack(address);
+                self.client.servers.on_part(address);
+                self.search.on_progress(now);
+            }
+            Arrived::LateAck(from) => self.record_ack(now, (from, address)),
+            Arrived::Other => {}
+        }
+        self.adapt_to_old_node(now, address)
+    }
+
+    fn on_part_of_answer(&mut self, now: Time, sender @ (from, address): Source) {
+        self.records.on_part(now, sender, Stage::Answering);
+        self.client.binding.on_part_of_answer();
+        self.client.servers.on_part(address);
+        // A node that has got no copy can only begin the answer to an earlier request.
+        if self.sent > 1 || from == self.search.current() {
+            self.answer_begun.get_or_insert((now, self.sent));
+        }
+        self.search.on_part_of_answer(now, from);
+    }
+
+    /// A short request gets no acks, so during its call an ack concerns an earlier request.
+    fn record_ack(&mut self, now: Time, sender: Source) {
+        if self.request.is_long() {
+            self.records.on_part(now, sender, Stage::Receiving);
+        }
+    }
+
+    /// A node of release 0.1.0 accepts no fragments. If it is the destination of a long request,
+    /// it gets one long datagram. Returns a refusal in its place if the request fits into none.
+    fn adapt_to_old_node(&mut self, now: Time, address: SocketAddr) -> Option<Outcome> {
+        let is_destination = self.destination.address == Some(address);
+        if is_destination && self.request.is_long() && self.client.upload.is_to_old_node() {
+            if self.request.datagram.is_none() {
+                let size = payload_size(&self.request.ask) as u64;
+                let limit = self.client.old_limit(&self.request.ask) as u64;
+                return Some(Outcome::TooLarge { size, limit });
+            }
+            self.request.content = None;
+            self.search.send_whole(now);
+        }
+        None
+    }
+}

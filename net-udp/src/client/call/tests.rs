@@ -1,0 +1,41 @@
+//! Calls without a socket. `tests/client/tables` has the combinations of their inputs.
+
+use super::receive::Arrived;
+use super::*;
+use crate::ClientConfig;
+use crate::codec::{
+    AnyAsk, ClientReply, Fragment, MAX_DATAGRAM, MAX_LONG, NO_NODE, Part, reply_content,
+};
+
+/// A node fails in the middle of a long answer. The next one sends all of it.
+#[test]
+fn an_unfinished_answer_leaves_room_for_another() {
+    let address = |id| SocketAddr::from(([127, 0, 0, 1], id as u16));
+    let config = ClientConfig::new(1, [1, 2].map(|id| (NodeId(id), address(id))));
+    let servers = Servers::new(&config, address(0), |_| false);
+    let client = &mut ClientState::new(config, servers, 1 << 20, fastrand::Rng::with_seed(1));
+    let request = client.next_request(AnyAsk::Read("a".into())).unwrap();
+    let content = reply_content(&ClientReply {
+        client: client.id,
+        xid: client.xid(),
+        outcome: Outcome::Value(vec![7; MAX_LONG].into()),
+    });
+    let mut call = Call::new(Time::ZERO, client, request, Target::Any, Time::NEVER);
+    let (size, mut buffer, mut last) = (60_000, vec![0; MAX_DATAGRAM], Arrived::Other);
+    let count = content.len().div_ceil(size) as u32;
+    for (id, fragments) in [(1, count / 2), (2, count)] {
+        for (bytes, index) in content.chunks(size).zip(0..fragments) {
+            let part = Part::Piece(Fragment {
+                transfer: 1,
+                number: index + 1,
+                total: content.len() as u32,
+                size: size as u16,
+                index,
+                bytes,
+            });
+            let datagram = part.encode(&mut buffer, 1, NodeId(id), NO_NODE).unwrap();
+            last = call.on_datagram(Time::ZERO, datagram, address(id));
+        }
+    }
+    assert!(matches!(last, Arrived::Reply(NodeId(2), _)));
+}

@@ -1,0 +1,62 @@
+//! The datagrams that a client has decided to send, in their order. A plain value.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+
+use crate::codec::{self, AnyAsk, ClientRequest, NO_NODE, Part, SAFE_DATAGRAM};
+use crate::fragment::{Packet, Source};
+
+/// What leaves for one address.
+pub(super) enum Transmit {
+    Datagram(Bytes),
+    /// Parts of a long request. The socket encodes them into batches, which saves a copy.
+    Parts(Vec<Packet>),
+}
+
+pub(super) struct Outbox {
+    /// The cluster number in the header of each datagram.
+    pub(super) cluster: u64,
+    queue: Vec<(SocketAddr, Transmit)>,
+}
+
+impl Outbox {
+    pub(super) fn new(cluster: u64) -> Outbox {
+        let queue = Vec::new();
+        Outbox { cluster, queue }
+    }
+
+    pub(super) fn push(&mut self, to: SocketAddr, transmit: Transmit) {
+        self.queue.push((to, transmit));
+    }
+
+    /// Adds a request without a payload: a query, or a request for the members.
+    pub(super) fn push_request(&mut self, to: SocketAddr, request: &ClientRequest<AnyAsk>) {
+        if let Some(datagram) = encode_request(&mut [0; 64], self.cluster, request) {
+            self.push(to, Transmit::Datagram(datagram));
+        }
+    }
+
+    /// Adds an ack or a handshake reply.
+    pub(super) fn push_part(&mut self, (id, to): Source, part: &Part<'_>) {
+        if let Ok(datagram) = part.encode(&mut [0; SAFE_DATAGRAM], self.cluster, NO_NODE, id) {
+            self.push(to, Transmit::Datagram(Bytes::copy_from_slice(datagram)));
+        }
+    }
+
+    pub(super) fn drain(&mut self) -> impl Iterator<Item = (SocketAddr, Transmit)> {
+        self.queue.drain(..)
+    }
+}
+
+/// The request as one datagram, if it fits into the buffer.
+pub(super) fn encode_request(
+    buffer: &mut [u8],
+    cluster: u64,
+    request: &ClientRequest<AnyAsk>,
+) -> Option<Bytes> {
+    let encoded = codec::encode_client_request(buffer, cluster, request);
+    let mut datagram = encoded.ok()?.to_vec();
+    codec::accept_long_reply(&mut datagram);
+    Some(datagram.into())
+}

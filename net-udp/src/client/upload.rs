@@ -1,0 +1,151 @@
+//! Sends a request that is longer than a datagram. A plain value.
+
+use std::net::SocketAddr;
+
+use biglock::Time;
+use bytes::Bytes;
+use fastrand::Rng;
+
+use super::config::ClientConfig;
+use super::outbox::{Outbox, Transmit};
+use crate::codec::{Part, SAFE_DATAGRAM};
+use crate::fragment::{FragmentSender, SenderFactory};
+
+pub(super) struct Upload {
+    senders: SenderFactory,
+    /// The address of the latest long request, and its sender. Unlike the destination of a call,
+    /// it outlasts the call, so the next long request to that address needs no handshake.
+    path: Option<(SocketAddr, FragmentSender)>,
+    /// When the request began to leave, and when a copy of it may leave.
+    begun: Time,
+    next_copy: Time,
+    /// Whether a status report has arrived since the latest copy began.
+    has_report: bool,
+}
+
+impl Upload {
+    pub(super) fn new(config: &ClientConfig, random: Rng) -> Upload {
+        Upload {
+            senders: SenderFactory {
+                max_datagram: config.room(config.max_datagram),
+                safe_datagram: config.room(SAFE_DATAGRAM),
+                random,
+            },
+            path: None,
+            begun: Time::ZERO,
+            next_copy: Time::ZERO,
+            has_report: false,
+        }
+    }
+
+    /// Begins to send the request to this address, unless it is still on its way there.
+    pub(super) fn begin(&mut self, now: Time, to: SocketAddr, content: Bytes) {
+        self.has_report = false;
+        self.path.take_if(|(address, _)| *address != to);
+        let (_, sender) = self.path.get_or_insert_with(|| (to, self.senders.to(to)));
+        if !sender.is_busy() {
+            sender.begin(now, content);
+            self.begun = now.max(self.next_copy);
+        }
+    }
+
+    /// Ends the previous request. A copy of it that arrived later would be replicated again.
+    pub(super) fn cancel(&mut self) {
+        self.permit_copy();
+        if let Some((_, sender)) = &mut self.path {
+            sender.cancel();
+        }
+    }
+
+    /// Ends the pause that follows a complete upload.
+    pub(super) fn permit_copy(&mut self) {
+        self.next_copy = Time::ZERO;
+    }
+
+    /// Sends the fragments that are due. Returns when to call this again.
+    pub(super) fn send(&mut self, now: Time, outbox: &mut Outbox) -> Option<Time> {
+        let (to, sender) = self.path.as_mut()?;
+        if now < self.next_copy {
+            return Some(self.next_copy);
+        }
+        let packets = Vec::from_iter(std::iter::from_fn(|| sender.poll(now)));
+        if !packets.is_empty() {
+            outbox.push(*to, Transmit::Parts(packets));
+        }
+        sender.due()
+    }
+
+    pub(super) fn goes_to(&self, address: SocketAddr) -> bool {
+        matches!(self.path, Some((to, _)) if to == address)
+    }
+
+    /// Handles an ack or a handshake reply. After the last ack, copies pause: the node sends the
+    /// request to the other nodes, whose links may be as slow as the client's.
+    pub(super) fn on_ack(&mut self, now: Time, ack: &Part<'_>) {
+        if let Some((_, sender)) = &mut self.path
+            && sender.on_reply(now, ack)
+        {
+            self.next_copy = now + 2 * now.since(self.begun);
+        }
+    }
+
+    pub(super) fn on_status_report(&mut self) {
+        self.has_report = true;
+    }
+
+    /// Whether the node has answered the handshake with its status, as release 0.1.0 does.
+    pub(super) fn is_to_old_node(&self) -> bool {
+        self.has_report && matches!(&self.path, Some((_, sender)) if !sender.is_known())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::NO_NODE;
+    use crate::fragment::Reassembler;
+
+    fn upload() -> (Upload, SocketAddr) {
+        let upload = Upload::new(&ClientConfig::new(1, []), Rng::with_seed(1));
+        (upload, ([127, 0, 0, 1], 1).into())
+    }
+
+    /// The upload takes a second, so no copy follows for two more. A cancelled one never does.
+    #[test]
+    fn a_copy_waits_for_the_replication_of_a_slow_request() {
+        let ((mut upload, address), outbox) = (upload(), &mut Outbox::new(1));
+        let at = |seconds: u64| Time::from_millis(1000 * seconds);
+        let mut node = Reassembler::new(0, 0);
+        upload.begin(at(1), address, vec![7; 2000].into());
+        while upload.send(at(2), outbox).is_some_and(|due| due < at(4)) {
+            let Some((_, Transmit::Parts(packets))) = outbox.drain().next() else {
+                panic!("the upload stalls");
+            };
+            for mut packet in packets {
+                match packet.part() {
+                    Part::Greeting { number, length } => {
+                        upload.on_ack(at(2), &Part::handshake_reply(number, length, 1 << 20));
+                    }
+                    Part::Piece(fragment) => drop(node.add(at(2), (NO_NODE, address), &fragment)),
+                    other => panic!("{other:?}"),
+                }
+            }
+            node.send_acks(|_, ack| upload.on_ack(at(2), ack));
+        }
+        upload.begin(at(3), address, vec![7; 2000].into());
+        assert_eq!(upload.send(at(3), outbox), Some(at(4)));
+        upload.cancel();
+        assert_eq!(upload.send(at(5), outbox), None);
+    }
+
+    /// The client's timeout may be shorter than the round trip.
+    #[test]
+    fn a_repetition_does_not_restart_a_request_that_is_on_its_way() {
+        let (mut upload, address) = upload();
+        let mut begin = |millis| {
+            upload.begin(Time::from_millis(millis), address, vec![7; 2000].into());
+            format!("{:?}", upload.path)
+        };
+        assert_eq!(begin(1), begin(300));
+    }
+}
