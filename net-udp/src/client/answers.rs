@@ -5,9 +5,9 @@
 //!
 //! 1. A transfer is declined as soon as its first fragment names another call.
 //! 2. The answer with the fewest missing bytes is never declined.
-//! 3. The others share a small *trial*. After it, one continues only while it would end much
-//!    sooner than those ahead of it, whose senders may be slow or dead, or in time while they
-//!    may not.
+//! 3. The other answers share a small *trial*. After the trial, an answer continues only while it
+//!    would end much sooner than each answer ahead of it, whose sender may be slow or dead. It also
+//!    continues if it would end in time, and the answer ahead may not.
 //! 4. If fragments arrive far too slowly for the timeout, the client may ask another node.
 
 use std::collections::BTreeMap;
@@ -18,8 +18,8 @@ use biglock::Time;
 use crate::codec;
 use crate::fragment::{Incomplete, Source};
 
-/// The trial is one of this many parts of the answer.
-const TRIAL: usize = 64;
+/// The length of an answer, divided by the bytes of the trial.
+const TRIAL_DIVISOR: usize = 64;
 
 /// "Much sooner" is this many times as soon. Senders that share a link differ by less.
 const SOONER: f64 = 2.0;
@@ -39,7 +39,7 @@ pub(super) struct Answers {
     /// The client, and the number of the call without the tag of the cluster.
     call: (u64, u32),
     until: Time,
-    from: BTreeMap<Source, Answer>,
+    by_sender: BTreeMap<Source, Answer>,
     /// When the latest of all transfers began.
     trial_begun: Time,
     period: Period,
@@ -60,8 +60,9 @@ struct Answer {
 struct Period {
     begun: Time,
     latest: Time,
-    /// It does not count, because one stall says nothing about the pace.
-    longest_pause: Duration,
+    /// The longest time in this period without a fragment of any sender. The pace omits it,
+    /// because one stall says nothing about the link.
+    longest_link_gap: Duration,
     fragments: u32,
     bytes: usize,
 }
@@ -87,18 +88,18 @@ impl Answers {
 
     /// The transfer of this sender has ended, or is declined.
     pub(super) fn remove(&mut self, from: Source) {
-        self.from.remove(&from);
+        self.by_sender.remove(&from);
     }
 
     /// Removes any transfer, and returns its sender.
     pub(super) fn pop(&mut self) -> Option<Source> {
-        Some(self.from.pop_first()?.0)
+        Some(self.by_sender.pop_first()?.0)
     }
 
-    /// Any fragment has arrived.
+    /// Counts a fragment of any transfer for the pace.
     pub(super) fn count(&mut self, now: Time, bytes: usize) {
         let period = &mut self.period;
-        period.longest_pause = period.longest_pause.max(now.since(period.latest));
+        period.longest_link_gap = period.longest_link_gap.max(now.since(period.latest));
         period.latest = now;
         period.fragments = period.fragments.saturating_add(1);
         period.bytes = period.bytes.saturating_add(bytes);
@@ -114,7 +115,7 @@ impl Answers {
         // The reassembler forgets an idle transfer, which then begins again.
         let continues =
             |known: &Answer| known.transfer == state.transfer && known.missing >= missing;
-        let known = self.from.remove(&from).filter(continues);
+        let known = self.by_sender.remove(&from).filter(continues);
         if known.is_none() {
             self.begin_trial(now);
         }
@@ -124,9 +125,9 @@ impl Answers {
             missing,
             missing_at_trial: known.map_or(missing, |known| known.missing_at_trial),
         };
-        let had_trial = state.arrived * self.from.len() >= state.total / TRIAL;
+        let had_trial = state.arrived * self.by_sender.len() >= state.total / TRIAL_DIVISOR;
         let better = self
-            .from
+            .by_sender
             .iter()
             .find(|(_, other)| self.beats(now, other, &answer));
         let preferred = better.map(|(source, _)| *source);
@@ -136,13 +137,13 @@ impl Answers {
             let is_too_slow = preferred.is_none() && self.is_too_slow(now, missing);
             Choice::Keep { is_too_slow }
         };
-        self.from.insert(from, answer);
+        self.by_sender.insert(from, answer);
         choice
     }
 
     fn begin_trial(&mut self, now: Time) {
         (self.trial_begun, self.period) = (now, Period::new(now));
-        for answer in self.from.values_mut() {
+        for answer in self.by_sender.values_mut() {
             answer.missing_at_trial = answer.missing;
         }
     }
@@ -152,28 +153,30 @@ impl Answers {
         let time = now.since(self.trial_begun);
         let trials_left = self.until.since(now).div_duration_f64(time);
         let (needs, other_needs) = (one.trials_needed(), other.trials_needed());
-        let is_rescue = needs * MARGIN > trials_left && other_needs < needs.min(trials_left);
+        let only_other_is_in_time =
+            needs * MARGIN > trials_left && other_needs < needs.min(trials_left);
         one.is_confirmed
             && one.missing <= other.missing
             && needs < SOONER * other_needs
-            && !is_rescue
+            && !only_other_is_in_time
     }
 
-    /// Rule 4, once in each period.
+    /// Whether the missing bytes would arrive far too late (rule 4). It decides once in a period.
     fn is_too_slow(&mut self, now: Time, missing: usize) -> bool {
         let time = now.since(self.period.begun);
         if time < self.shortest_period || self.period.fragments < PERIOD_FRAGMENTS {
             return false;
         }
         let period = std::mem::replace(&mut self.period, Period::new(now));
-        let time = time.saturating_sub(period.longest_pause);
+        let time = time.saturating_sub(period.longest_link_gap);
         let periods_left = self.until.since(now).div_duration_f64(time);
         missing as f64 > MARGIN * period.bytes as f64 * periods_left
     }
 }
 
 impl Answer {
-    /// The time of its rest, as a multiple of the trial so far. Infinite if nothing has arrived.
+    /// The time for the missing bytes, as a multiple of the time since the trial began. It is
+    /// infinite if nothing has arrived in the trial.
     fn trials_needed(&self) -> f64 {
         self.missing as f64 / (self.missing_at_trial - self.missing) as f64
     }

@@ -34,7 +34,7 @@ impl Client {
     ///
     /// A large snapshot takes longer than the [timeout](crate::ClientConfig::timeout), and a node
     /// sends one backup at a time. So the client waits up to `max_wait` for a node that is busy.
-    /// It asks the next node if the disk of that one has hung for the length of the timeout.
+    /// It asks the next node if the busy node's disk has hung for the length of the timeout.
     ///
     /// ```no_run
     /// # use std::time::Duration;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use biglock::{NodeId, Time};
 
-use super::absence::{Absence, Doubt};
+use super::absence::{Absence, Probe};
 use super::servers::Servers;
 use crate::codec::cluster_tag::ClusterTag;
 use crate::codec::{Outcome, Refused};
@@ -23,7 +23,7 @@ pub(super) struct Binding {
     former: Option<ClusterTag>,
     /// The timeout of the client's calls.
     timeout: Duration,
-    /// It begins when a listed address names the leader of another cluster.
+    /// The check of the client's cluster. It begins when a listed address names a foreign leader.
     absence: Option<Absence>,
     /// The address at which the client's cluster has proved last that it has a leader.
     proved_at: Option<SocketAddr>,
@@ -44,21 +44,21 @@ pub(super) struct TaggedReply<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
     Own,
-    /// The client had none, and now belongs to this one.
+    /// The client had no cluster, and now belongs to that of the reply.
     First,
-    /// The client has left its cluster for this one.
+    /// The client has left its cluster for that of the reply.
     Successor,
     Other,
 }
 
 /// What a reply shows about the leader of its cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Leader {
-    Lacking,
-    /// The node names another one, or may wait for it. That leader may have ended.
-    Named,
+enum Evidence {
+    NoLeader,
+    /// The node names another node as the leader, or is busy. The leader may have ended.
+    LeaderNamed,
     /// The node leads, or has served a request.
-    Proved,
+    LeaderProved,
 }
 
 impl Binding {
@@ -82,8 +82,8 @@ impl Binding {
         (self.absence.as_ref()).map_or(Time::NEVER, Absence::next_round)
     }
 
-    /// Begins that round if it is due. Returns what else it must clear up.
-    pub(super) fn begin_round(&mut self, now: Time) -> Option<Vec<(SocketAddr, Doubt)>> {
+    /// Begins a round of queries if one is due. Returns the probes to send with it.
+    pub(super) fn begin_round(&mut self, now: Time) -> Option<Vec<(SocketAddr, Probe)>> {
         self.absence.as_mut()?.begin_round(now)
     }
 
@@ -105,13 +105,15 @@ impl Binding {
         reply: &TaggedReply<'_>,
         servers: &Servers,
     ) -> Origin {
-        let (leader, is_unbound) = (reply.leader(), self.tag == ClusterTag::UNKNOWN);
+        let (evidence, is_unbound) = (reply.evidence(), self.tag == ClusterTag::UNKNOWN);
         self.proved_at.take_if(|at| *at == reply.address);
-        // A node without a leader may be the rest of a former cluster.
-        if reply.tag == self.tag || is_unbound && leader == Leader::Lacking {
+        // A node without a leader may be left from a former cluster, so it binds no client.
+        if reply.tag == self.tag || is_unbound && evidence == Evidence::NoLeader {
             self.on_own_reply(now, reply);
             Origin::Own
-        } else if is_unbound && (leader == Leader::Proved || self.former != Some(reply.tag)) {
+        } else if is_unbound
+            && (evidence == Evidence::LeaderProved || self.former != Some(reply.tag))
+        {
             self.bind(reply.tag);
             Origin::First
         } else if !is_unbound && self.is_successor(now, reply, servers) {
@@ -130,14 +132,18 @@ impl Binding {
 
     fn on_own_reply(&mut self, now: Time, reply: &TaggedReply<'_>) {
         let named = named_leader(reply.outcome);
-        match (reply.leader(), &mut self.absence) {
-            (Leader::Proved, _) => (self.absence, self.proved_at) = (None, Some(reply.address)),
-            (Leader::Named, Some(absence)) if named.is_none() || named != self.other_leader => {
+        match (reply.evidence(), &mut self.absence) {
+            (Evidence::LeaderProved, _) => {
+                (self.absence, self.proved_at) = (None, Some(reply.address))
+            }
+            (Evidence::LeaderNamed, Some(absence))
+                if named.is_none() || named != self.other_leader =>
+            {
                 absence.on_named_leader(now);
                 // A busy node may be the leader itself.
                 let leader = (*reply.outcome == Outcome::Busy).then_some(reply.address);
                 let tag = self.tag;
-                absence.doubt(reply.address, Doubt { tag, leader });
+                absence.add_probe(reply.address, Probe { tag, leader });
             }
             _ => {}
         }
@@ -156,38 +162,39 @@ impl Binding {
         let Some(absence) = &mut self.absence else {
             return false;
         };
-        if reply.leader() == Leader::Proved {
-            absence.strangers.insert(address);
+        if reply.evidence() == Evidence::LeaderProved {
+            absence.foreign_addresses.insert(address);
         }
         if !names_leader || !servers.is_still_listed(address, absence.begun) {
             return false;
         }
-        absence.on_candidate(now);
-        if tag == ClusterTag::UNKNOWN && !absence.strangers.contains(&address) {
+        absence.on_other_cluster(now);
+        if tag == ClusterTag::UNKNOWN && !absence.foreign_addresses.contains(&address) {
             let leader = named.and_then(|(_, at)| servers.reachable(at, Some(address)));
             // Another cluster may have taken the address of the client's former leader.
-            let is_stranger = |at| absence.strangers.contains(&at) && servers.is_unproven(at);
-            if !leader.is_some_and(is_stranger) {
-                absence.doubt(address, Doubt { tag, leader });
+            let is_foreign =
+                |at| absence.foreign_addresses.contains(&at) && servers.is_unproven(at);
+            if !leader.is_some_and(is_foreign) {
+                absence.add_probe(address, Probe { tag, leader });
                 return false;
             }
         }
-        let since = absence.certain_since(now);
+        let since = absence.absent_since(now);
         since.is_some_and(|since| servers.is_still_listed(address, since))
     }
 }
 
 impl TaggedReply<'_> {
-    fn leader(&self) -> Leader {
+    fn evidence(&self) -> Evidence {
         match *self.outcome {
             Outcome::NotLeader { leader: None } | Outcome::Refused(Refused::Removed) => {
-                Leader::Lacking
+                Evidence::NoLeader
             }
             Outcome::NotLeader {
                 leader: Some((id, _)),
-            } if id != self.from => Leader::Named,
-            Outcome::Busy => Leader::Named,
-            _ => Leader::Proved,
+            } if id != self.from => Evidence::LeaderNamed,
+            Outcome::Busy => Evidence::LeaderNamed,
+            _ => Evidence::LeaderProved,
         }
     }
 }

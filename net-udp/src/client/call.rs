@@ -88,7 +88,7 @@ impl<'a> Call<'a> {
             target,
             timeout: (client.timers).reply_timeout(request.writes(), client.config.timeout),
             long: request.is_long().then_some(work),
-            stretch: 1.0 + client.random.f64() / 2.0,
+            jitter: 1.0 + client.random.f64() / 2.0,
         };
         let (node, address) = (client.first_node, None);
         Call {

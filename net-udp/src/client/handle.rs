@@ -1,4 +1,4 @@
-//! The calls of a client, and the session in which each command runs exactly once.
+//! The methods of a client, and the session in which each command runs exactly once.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -220,7 +220,7 @@ impl Client {
     }
 
     /// Transfers the leadership, and returns when that node is the leader. If another node becomes
-    /// the leader first, the request is sent to that one.
+    /// the leader first, the request is sent to that leader.
     ///
     /// # Errors
     /// If the node is not a voter, does not reply, lacks many entries, or does not become the

@@ -1,6 +1,6 @@
 //! Clients for async code.
 
-mod reserve;
+mod admission;
 #[cfg(test)]
 mod tests;
 
@@ -17,39 +17,39 @@ use biglock::{Clock, Outside, Time};
 use crossbeam_channel::{Receiver, Sender};
 
 use super::error::{ClientError, LastResponse};
-use reserve::{Reserve, Waited};
+use admission::{Admission, Waited};
 
 // A pool takes clients of any type, so it cannot pass these values to them.
 thread_local! {
     /// How long the closure that this thread runs has waited for a client.
     static WAITED: Cell<Option<Waited>> = const { Cell::new(None) };
-    /// The reserve of the worker that runs this closure.
-    static RESERVE: Cell<Reserve> = const { Cell::new(Reserve::LOWEST) };
+    /// The admission control of the worker that runs this closure.
+    static ADMISSION: Cell<Admission> = const { Cell::new(Admission::INITIAL) };
 }
 
 /// The time for a call of a client that begins now. Only the first call of a pool's closure has
 /// waited; all others get the whole timeout.
 pub(super) fn time_for_call(timeout: Duration) -> Duration {
-    let shortened = |waited| RESERVE.get().time_for_call(timeout, waited);
+    let shortened = |waited| ADMISSION.get().time_for_call(timeout, waited);
     WAITED.take().map_or(timeout, shortened)
 }
 
-/// Records the result of a request that had the time `had`, and took the time `took`.
+/// Records the result of a request that was allowed the time `budget`, and took the time `took`.
 pub(super) fn record_request<T>(
     result: &Result<T, ClientError>,
     timeout: Duration,
-    had: Duration,
+    budget: Duration,
     took: Duration,
 ) {
-    let mut reserve = RESERVE.get();
+    let mut admission = ADMISSION.get();
     match result {
-        Ok(_) => reserve.on_answer(timeout, had, took),
+        Ok(_) => admission.on_answer(timeout, budget, took),
         Err(ClientError::TimedOut { heard, .. }) if *heard != LastResponse::NotSent => {
-            reserve.on_timeout(timeout, had);
+            admission.on_timeout(timeout, budget);
         }
         Err(_) => {}
     }
-    RESERVE.set(reserve);
+    ADMISSION.set(admission);
 }
 
 /// Several clients that work for any number of tasks. Each client has a thread and one call at a
@@ -75,7 +75,7 @@ pub(super) fn record_request<T>(
 /// # }
 /// ```
 pub struct ClientPool<C> {
-    calls: Sender<Call<C>>,
+    calls: Sender<Job<C>>,
     clients: usize,
     queue: Arc<QueueState>,
 }
@@ -109,7 +109,7 @@ impl QueueState {
 }
 
 /// A closure that stores its own result.
-type Call<C> = Box<dyn FnOnce(&mut C, &Outside) + Send>;
+type Job<C> = Box<dyn FnOnce(&mut C, &Outside) + Send>;
 
 impl<C: Send + 'static> ClientPool<C> {
     /// Starts a thread for each of these clients: [`Client`](crate::Client)s or
@@ -187,16 +187,16 @@ impl<C: Send + 'static> ClientPool<C> {
 /// A client, and its end of the queue.
 struct Worker<C> {
     client: C,
-    waiting: Receiver<Call<C>>,
-    reserve: Reserve,
+    waiting: Receiver<Job<C>>,
+    admission: Admission,
 }
 
 impl<C> Worker<C> {
-    fn new(client: C, waiting: Receiver<Call<C>>) -> Worker<C> {
+    fn new(client: C, waiting: Receiver<Job<C>>) -> Worker<C> {
         Worker {
             client,
             waiting,
-            reserve: Reserve::LOWEST,
+            admission: Admission::INITIAL,
         }
     }
 
@@ -208,20 +208,20 @@ impl<C> Worker<C> {
         }
     }
 
-    /// The next call, if one waits. Otherwise an overload has ended.
-    fn take_waiting(&mut self) -> Option<Call<C>> {
+    /// The next call, if one waits. An empty queue ends an overload, and resets the admission.
+    fn take_waiting(&mut self) -> Option<Job<C>> {
         let call = self.waiting.try_recv().ok();
         if call.is_none() {
-            self.reserve = Reserve::LOWEST;
+            self.admission = Admission::INITIAL;
         }
         call
     }
 
-    fn run(&mut self, call: Call<C>, outside: &Outside) {
-        RESERVE.set(self.reserve);
+    fn run(&mut self, call: Job<C>, outside: &Outside) {
+        ADMISSION.set(self.admission);
         // A call also drops values of the user and wakes a task. Both may panic.
         let _ = catch_panic(|| call(&mut self.client, outside));
-        self.reserve = RESERVE.get();
+        self.admission = ADMISSION.get();
         // The closure may have made no request, and the client may make one when it is dropped.
         WAITED.take();
     }

@@ -23,8 +23,9 @@ use super::error::LastResponse;
 use crate::codec::{Outcome, Refused};
 use crate::round_trip::{LONGEST, SHORTEST, UNMEASURED};
 
-/// The time between two timeouts doubles up to this, and then grows with a quarter of the time.
-const SLOW: Duration = Duration::from_millis(160);
+/// The time between two timeouts doubles up to this limit. Later it is a quarter of the time that
+/// the search has taken.
+const DOUBLING_LIMIT: Duration = Duration::from_millis(160);
 
 /// How often a request follows a named leader between two timeouts. Nodes may contradict each
 /// other for a while.
@@ -63,11 +64,11 @@ pub(super) enum Step {
 /// What is known about the latest copy of the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CopyState {
-    /// Nothing since the latest timeout.
+    /// Its node has sent nothing since the latest timeout.
     Unknown,
-    /// Its node has answered a query since then.
+    /// Its node has answered a query since the latest timeout.
     NodeRuns,
-    /// Its node has shown since then that it processes the request.
+    /// Its node has shown since the latest timeout that it processes the request.
     InProgress,
     /// Its node may accept it later.
     Busy,
@@ -86,7 +87,7 @@ pub(super) struct RequestInfo {
     /// If the request is sent in fragments, the time that a node may need for its bytes.
     pub(super) long: Option<Duration>,
     /// From 1 to 1.5. It stretches all times, so that clients do not repeat at the same moment.
-    pub(super) stretch: f64,
+    pub(super) jitter: f64,
 }
 
 /// The search for a node that gives a final answer to one request.
@@ -94,26 +95,29 @@ pub(super) struct Search {
     info: RequestInfo,
     nodes: BTreeSet<NodeId>,
     begun: Time,
-    /// The node that got the latest copy.
+    /// The node that is believed to have the latest copy, or gets it with the next steps.
     current: NodeId,
     state: CopyState,
-    /// Until then, silence is no reason to send a long message again or to give up the node.
+    /// Until this time, silence is no reason to send a long message again or to give up the node.
     grace_end: Time,
     /// The next timeout.
     due: Time,
     /// The leader according to the latest answer.
-    named: Option<NodeId>,
+    named_leader: Option<NodeId>,
     tried: BTreeSet<NodeId>,
     closed: BTreeSet<NodeId>,
     /// The node that got the latest query.
-    queried: Option<NodeId>,
+    last_queried: Option<NodeId>,
     /// All nodes that this search has queried. The client also sends queries for other purposes.
     all_queried: BTreeSet<NodeId>,
     /// The number of copies that were sent because an answer was too slow.
-    trials: usize,
-    /// The sender and the time of the latest part of an answer, and the longest pause of a sender.
+    extra_copies: usize,
+    /// The sender and the time of the latest part of an answer.
     latest_part: Option<(NodeId, Time)>,
-    longest_pause: Duration,
+    /// The longest time between two parts in a row from one sender, in the whole call. A shorter
+    /// silence is no sign that a sender has failed.
+    longest_sender_gap: Duration,
+    /// How often the request has followed a named leader since the latest timeout.
     hops: u32,
     steps: Vec<Step>,
 }
@@ -134,14 +138,14 @@ impl Search {
             state: CopyState::Unknown,
             grace_end: now,
             due: now,
-            named: None,
+            named_leader: None,
             tried: BTreeSet::new(),
             closed: BTreeSet::new(),
-            queried: None,
+            last_queried: None,
             all_queried: BTreeSet::new(),
-            trials: 0,
+            extra_copies: 0,
             latest_part: None,
-            longest_pause: Duration::ZERO,
+            longest_sender_gap: Duration::ZERO,
             hops: 0,
             steps: Vec::new(),
         };
@@ -188,7 +192,7 @@ impl Search {
     /// Replaces the nodes that have an address.
     pub(super) fn set_nodes(&mut self, nodes: impl Iterator<Item = NodeId>) {
         self.nodes = nodes.collect();
-        self.named = self.named.filter(|id| self.nodes.contains(id));
+        self.named_leader = self.named_leader.filter(|id| self.nodes.contains(id));
     }
 
     /// The latest copy has reached this node, and not the one for which it was meant.
@@ -214,24 +218,24 @@ impl Search {
         self.send_to(now, self.current);
     }
 
-    /// A part of a long message has arrived, of the request or of its reply.
+    /// A part of a long message has arrived, of the request or of its reply. The timeout restarts.
     pub(super) fn on_progress(&mut self, now: Time) {
         self.info.long.get_or_insert_default();
         self.grace_end = self.grace_end.max(self.grace_end_from(now));
         self.due = now + self.interval(now, self.info.timeout);
     }
 
-    /// The same for a part of this node's reply.
+    /// A part of this node's answer has arrived, which postpones the next timeout (rule 7).
     pub(super) fn on_part_of_answer(&mut self, now: Time, from: NodeId) {
         if let Some((sender, at)) = self.latest_part.replace((from, now))
             && sender == from
         {
-            self.longest_pause = self.longest_pause.max(now.since(at));
+            self.longest_sender_gap = self.longest_sender_gap.max(now.since(at));
         }
         self.on_progress(now);
     }
 
-    /// The client prefers the answer of this node. Returns whether that is the current one now.
+    /// The client prefers the answer of this node. Returns whether the search moves there.
     pub(super) fn follow_sender(&mut self, id: NodeId) -> bool {
         let follows = self.info.target == Target::Any && self.nodes.contains(&id);
         if follows {
@@ -244,9 +248,9 @@ impl Search {
     pub(super) fn on_slow_sender(&mut self, now: Time, id: NodeId) {
         let others = self.nodes.iter().filter(|other| **other != id);
         if self.info.target == Target::Any
-            && let Some(&next) = others.clone().chain(others).nth(self.trials)
+            && let Some(&next) = others.clone().chain(others).nth(self.extra_copies)
         {
-            self.trials += 1;
+            self.extra_copies += 1;
             self.send_to(now, next);
         }
     }
@@ -259,7 +263,7 @@ impl Search {
         }
         if is_new {
             // Earlier queries may have found the process still running.
-            self.queried = None;
+            self.last_queried = None;
         }
         self.leave(now, CopyState::Closed);
     }
@@ -274,7 +278,8 @@ impl Search {
         to_query: bool,
     ) -> Option<LastResponse> {
         self.closed.remove(&from);
-        // A node that has no leader, or another one, may still serve such a request.
+        // A node that has no leader, or another one, may still serve a request for any node.
+        // So its answer to a query of the binding or of the records must not move the search.
         if to_query && self.info.target != Target::Leader && !self.all_queried.contains(&from) {
             return None;
         }
@@ -300,7 +305,7 @@ impl Search {
             Outcome::Refused(_) => LastResponse::Removed(from),
             _ => LastResponse::NoLeader(from),
         };
-        self.named = None;
+        self.named_leader = None;
         if is_current {
             self.leave(now, CopyState::Refused);
         }
@@ -316,11 +321,11 @@ impl Search {
         if self.info.target != Target::Leader {
             return None;
         }
-        self.named = self.nodes.get(&leader).copied();
+        self.named_leader = self.nodes.get(&leader).copied();
         let has_request = leader == self.current && self.is_open();
         // A node that has failed this request counts again if it states itself that it leads.
         let may_lead = from == leader || !self.tried.contains(&leader);
-        if self.named.is_some() && !has_request && may_lead && self.hops < MAX_HOPS {
+        if self.named_leader.is_some() && !has_request && may_lead && self.hops < MAX_HOPS {
             self.hops += 1;
             self.send_to(now, leader);
             return None;
@@ -354,7 +359,7 @@ impl Search {
 
     /// The node for the request after a timeout (rules 3 and 4).
     fn next_node(&self, now: Time) -> NodeId {
-        match (self.info.target, self.named) {
+        match (self.info.target, self.named_leader) {
             (Target::Only(id), _) | (Target::Leader, Some(id)) => id,
             (Target::Any, _) if self.ignores_query() || self.stalls(now) => {
                 self.after(self.current)
@@ -380,7 +385,7 @@ impl Search {
 
     /// Queries all other nodes, or else the next one in turn (rule 6).
     fn query_others(&mut self) {
-        if self.queried.is_none() {
+        if self.last_queried.is_none() {
             return self.query_all();
         }
         let next = self.next_to_query();
@@ -393,7 +398,7 @@ impl Search {
     }
 
     fn next_to_query(&self) -> NodeId {
-        self.after(self.queried.unwrap_or(self.current))
+        self.after(self.last_queried.unwrap_or(self.current))
     }
 
     fn is_long(&self) -> bool {
@@ -406,10 +411,12 @@ impl Search {
     }
 
     fn ignores_query(&self) -> bool {
-        self.state == CopyState::Unknown && self.queried == Some(self.current) && !self.is_long()
+        self.state == CopyState::Unknown
+            && self.last_queried == Some(self.current)
+            && !self.is_long()
     }
 
-    /// A node whose state machine or disk hangs still answers, but it serves no read.
+    /// Whether the current node answers queries but serves no read, as with a hung disk.
     fn stalls(&self, now: Time) -> bool {
         self.state == CopyState::Busy || now >= self.grace_end + LONGEST
     }
@@ -417,7 +424,7 @@ impl Search {
     fn awaits_election(&self) -> bool {
         self.info.target == Target::Leader
             && self.state == CopyState::Refused
-            && self.named.is_none()
+            && self.named_leader.is_none()
     }
 
     /// Whether the supposed leader gives no sign that it has the request.
@@ -440,7 +447,7 @@ impl Search {
         self.retry_soon(now);
         let next = self.after(self.current);
         match self.info.target {
-            Target::Leader if self.queried.is_none() => self.query_all(),
+            Target::Leader if self.last_queried.is_none() => self.query_all(),
             Target::Any if !self.tried.contains(&next) => self.send_to(now, next),
             _ => {}
         }
@@ -455,13 +462,13 @@ impl Search {
     }
 
     fn query(&mut self, id: NodeId) {
-        self.queried = Some(id);
+        self.last_queried = Some(id);
         self.steps.push(Step::Query(id));
     }
 
     /// Sends a query to all other nodes. The successor of the leader is among them.
     fn query_all(&mut self) {
-        self.queried = Some(self.current);
+        self.last_queried = Some(self.current);
         let others = self.nodes.difference(&self.closed);
         let others = others.filter(|&&id| id != self.current);
         self.steps.extend(others.copied().map(Step::Query));
@@ -473,7 +480,7 @@ impl Search {
         later.chain(&self.nodes).next().copied().unwrap_or(id)
     }
 
-    /// No reply is on its way, so the usual time for one does not apply.
+    /// Shortens the timeout after a refusal, because no reply is on its way.
     fn retry_soon(&mut self, now: Time) {
         self.due = self.due.min(now + self.interval(now, SHORTEST));
     }
@@ -483,12 +490,16 @@ impl Search {
     fn interval(&self, now: Time, at_least: Duration) -> Duration {
         let taken = now.since(self.begun);
         let silence = self.latest_part.map_or(taken, |(_, at)| now.since(at));
-        let grown = (silence / 4).max(2 * self.longest_pause).min(taken / 4);
-        let wait = taken.min(SLOW.max(grown)).clamp(at_least, LONGEST);
-        wait.mul_f64(self.info.stretch)
+        let grown = (silence / 4)
+            .max(2 * self.longest_sender_gap)
+            .min(taken / 4);
+        let wait = taken
+            .min(DOUBLING_LIMIT.max(grown))
+            .clamp(at_least, LONGEST);
+        wait.mul_f64(self.info.jitter)
     }
 
-    /// For a long message, it includes two timeouts, so that the node can answer a query.
+    /// The grace for a long message includes two timeouts, so that the node can answer a query.
     fn grace_end_from(&self, now: Time) -> Time {
         let timeouts = self.interval(now, self.info.timeout) * 2;
         let long = self.info.long.map(|work| timeouts + work);

@@ -29,7 +29,7 @@ pub(super) struct Servers {
     listed: Vec<(NodeId, NodeAddress)>,
     /// The addresses that nodes have named. They are tried after the configured ones.
     learned: BTreeMap<NodeId, SocketAddr>,
-    /// The node that has answered last at each of all these.
+    /// The node that has answered last at each listed or learned address.
     answered: BTreeMap<SocketAddr, NodeId>,
     /// The place of the latest [fallback](Servers::next_fallback) among the listed IP addresses.
     fallback: usize,
@@ -63,7 +63,7 @@ impl Servers {
             is_remote,
             routes: BTreeMap::new(),
         };
-        servers.merge();
+        servers.rebuild_routes();
         servers
     }
 
@@ -125,7 +125,7 @@ impl Servers {
     /// Stores the IP addresses that a lookup has found.
     pub(super) fn on_resolved(&mut self, now: Time, name: NodeAddress, found: &[SocketAddr]) {
         if self.hosts.insert(&name, found) {
-            self.merge();
+            self.rebuild_routes();
         }
         self.resolved.insert(name, now);
     }
@@ -140,7 +140,7 @@ impl Servers {
         }
         if self.contains(from) {
             if self.answered.insert(from, id) != Some(id) {
-                self.merge();
+                self.rebuild_routes();
             }
         } else if !self.routes.contains_key(&id) {
             self.learn(id, Some(from));
@@ -172,8 +172,8 @@ impl Servers {
         Some(*id)
     }
 
-    /// Stores the address that a node has named for `id`. If another node has answered there, that
-    /// may be outdated.
+    /// Stores the address that a node has named for `id`. An earlier answer of another node at
+    /// the address no longer counts.
     pub(super) fn learn(&mut self, id: NodeId, address: Option<SocketAddr>) {
         let Some(address) = address.and_then(|at| self.reachable(at, self.source)) else {
             return;
@@ -182,7 +182,7 @@ impl Servers {
             self.learned.insert(id, address);
             self.answered
                 .retain(|at, node| *at != address || *node == id);
-            self.merge();
+            self.rebuild_routes();
         }
     }
 
@@ -199,7 +199,7 @@ impl Servers {
             address.set_scope_id(self.scope);
         }
         let address = canonical(address);
-        // It means the loopback of the node's machine. Here, another cluster may listen there.
+        // A remote node means its own loopback. On the client's, another cluster may listen.
         let is_foreign = address.ip().is_loopback() && source.is_some_and(self.is_remote);
         (!is_foreign).then_some(address)
     }
@@ -211,10 +211,10 @@ impl Servers {
         for (id, member) in members {
             self.learn(*id, member.address);
         }
-        self.merge();
+        self.rebuild_routes();
     }
 
-    fn merge(&mut self) {
+    fn rebuild_routes(&mut self) {
         let mut guesses = Vec::new();
         for (id, address) in &self.listed {
             guesses.extend(self.hosts.ips(address).map(|ip| (*id, ip)));

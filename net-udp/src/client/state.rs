@@ -216,14 +216,14 @@ impl ClientState {
     /// Asks all known addresses for the leader of the client's cluster, if a
     /// [round](super::absence) is due.
     pub(super) fn send_round(&mut self, now: Time) {
-        let Some(doubts) = self.binding.begin_round(now) else {
+        let Some(probes) = self.binding.begin_round(now) else {
             return;
         };
         // This query is about no request, so a leader names itself even while it is busy.
         let query = leader_query::request(self.id, self.binding.tag().write(BACKGROUND_XID));
-        for (address, doubt) in doubts {
-            self.request_members(address, doubt.tag);
-            if let Some(leader) = doubt.leader {
+        for (address, probe) in probes {
+            self.request_members(address, probe.tag);
+            if let Some(leader) = probe.leader {
                 self.outbox.push_request(leader, &query);
             }
         }

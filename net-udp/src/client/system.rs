@@ -19,7 +19,7 @@ pub const RECEIVE_BUFFER: usize = 512 << 10;
 pub struct ClientSystem {
     /// Its socket.
     pub socket: Box<dyn ClientDatagrams>,
-    /// The address to which that is bound.
+    /// The address to which the socket is bound.
     pub local: SocketAddr,
     /// Its resolver.
     pub lookups: Box<dyn HostLookups>,
@@ -36,7 +36,7 @@ impl ClientSystem {
         let (socket, local) = open_socket(config)?;
         socket.report_closed_ports();
         if socket.receive_buffer() < RECEIVE_BUFFER {
-            // With a smaller one, long answers only take more round trips.
+            // If the system refuses the size, long answers only take more round trips.
             let _ = SockRef::from(&socket.udp).set_recv_buffer_size(RECEIVE_BUFFER);
         }
         Ok(ClientSystem {

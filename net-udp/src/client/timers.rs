@@ -10,7 +10,7 @@ use crate::round_trip::ReplyTimer;
 const PARTS_OF_TIMEOUT: u32 = 4;
 
 pub(super) struct Timers {
-    /// For the requests that wait for disks.
+    /// The timer of the requests that wait for disks.
     writes: ReplyTimer,
     reads: ReplyTimer,
     /// What `reads` would be without long answers.
@@ -68,7 +68,7 @@ impl Answered {
             1 if self.is_long() && (self.size > MAX_DATAGRAM || !self.is_typical) => {
                 timer.measure_long(self.time)
             }
-            // Otherwise a refusal has caused the copies.
+            // Copies before the timer expired follow a refusal, which shows no slow cluster.
             2.. if self.is_long() && self.time >= timer.timeout => timer.back_off(),
             _ if !self.is_typical => {}
             1 => timer.measure(self.time),

@@ -31,7 +31,7 @@ impl Case {
             target: Target::Leader,
             timeout: SHORTEST,
             long: None,
-            stretch: 1.0,
+            jitter: 1.0,
         };
         Case {
             leader,
@@ -138,7 +138,7 @@ fn a_thousand_clients_cause_no_storm() {
             let (mut random, mut all) = (fastrand::Rng::with_seed(1), Vec::new());
             for _ in 0..1000 {
                 let mut case = Case::new(leader, millis);
-                case.info.stretch += random.f64() / 2.0;
+                case.info.jitter += random.f64() / 2.0;
                 let (_, sent) = case.run();
                 let successor = requests(&sent).into_iter().filter(|&id| id == TWO);
                 assert_eq!(successor.count(), 1, "the next leader gets one copy");
@@ -197,7 +197,7 @@ fn nodes_of_earlier_releases_are_asked_again() {
             case.holds = false;
             let delay = case.run().0.since(case.end);
             assert!(
-                delay <= SLOW.min(Duration::from_millis(millis)),
+                delay <= DOUBLING_LIMIT.min(Duration::from_millis(millis)),
                 "{delay:?}"
             );
         }
