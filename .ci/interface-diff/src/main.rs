@@ -1,10 +1,12 @@
-//! `interface-diff RELEASED PRESENT`: prints what the released interface has and the present one
-//! lacks, and fails if there is any. Each folder contains the JSON of rustdoc for every crate: in
-//! `shipped` for the libraries, and in `checked` for the checked build of `biglock-verify`.
+//! `interface-diff RELEASED PRESENT all|documented`: prints what the released interface has and the
+//! present one lacks, and fails if there is any. `documented` omits the hidden items of the release.
+//! Each folder contains the JSON of rustdoc for every crate: in `shipped` for the libraries, and in
+//! `checked` for the checked build of `biglock-verify`.
 //!
 //! `public-api` lists an interface as lines of text. An addition that breaks programs must remove a
 //! line, too, so each type that a program can spell out completely gets a line with all its parts.
 
+mod hidden;
 mod link;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,14 +57,16 @@ struct Renames {
 struct Interface {
     lines: Vec<String>,
     renames: Renames,
+    omits_hidden: bool,
 }
 
 fn main() -> Result<ExitCode> {
-    let folders: Vec<String> = std::env::args().skip(1).collect();
-    let [released, present] = &folders[..] else {
-        return Err("usage: interface-diff RELEASED PRESENT".into());
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [released, present, items] = &arguments[..] else {
+        return Err("usage: interface-diff RELEASED PRESENT all|documented".into());
     };
-    let (released, present) = (Interface::read(released)?, Interface::read(present)?);
+    let released = Interface::read(released, items == "documented")?;
+    let present = Interface::read(present, false)?;
     let required = released.comparable(&present.renames);
     let offered = present.comparable(&present.renames);
     let breaks: Vec<&String> = required
@@ -81,25 +85,31 @@ fn main() -> Result<ExitCode> {
 }
 
 impl Interface {
-    fn read(folder: &str) -> Result<Interface> {
-        let mut interface = Interface::default();
+    fn read(folder: &str, omits_hidden: bool) -> Result<Interface> {
+        let mut interface = Interface {
+            omits_hidden,
+            ..Interface::default()
+        };
         let folder = Path::new(folder);
         // `public-api` reads only files.
         let scratch = folder.join("linked.json");
         for name in ["biglock", "biglock_udp"] {
-            let library = link::link(&folder.join("shipped"), name)?;
+            let mut library = link::link(&folder.join("shipped"), name)?;
             interface.renames.libraries.extend(renames_in(&library));
-            interface.add_crate(&library, &scratch)?;
+            interface.add_crate(&mut library, &scratch)?;
         }
         let mut verify = link::link(&folder.join("checked"), "biglock_verify")?;
         let Renames { libraries, checks } = &mut interface.renames;
         checks.extend(renames_in(&verify).filter(|(old, new)| libraries.get(old) != Some(new)));
         link::keep_only(&mut verify, &USER_MODULES);
-        interface.add_crate(&verify, &scratch)?;
+        interface.add_crate(&mut verify, &scratch)?;
         Ok(interface)
     }
 
-    fn add_crate(&mut self, docs: &Crate, scratch: &Path) -> Result<()> {
+    fn add_crate(&mut self, docs: &mut Crate, scratch: &Path) -> Result<()> {
+        if self.omits_hidden {
+            hidden::detach(docs);
+        }
         fs::write(scratch, serde_json::to_vec(docs)?)?;
         let listing = public_api::Builder::from_rustdoc_json(scratch).omit_blanket_impls(true);
         for listed in listing.build()?.items() {
@@ -112,6 +122,9 @@ impl Interface {
                 continue;
             }
             let item = docs.index.get(&listed.id());
+            if self.omits_hidden && item.is_some_and(hidden::is_hidden) {
+                continue;
+            }
             if let Some(parts) = item.and_then(|item| all_parts(docs, item)) {
                 self.lines.push(format!("{line} has exactly: {parts}"));
             }
