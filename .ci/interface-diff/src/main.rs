@@ -1,5 +1,5 @@
 //! `interface-diff RELEASED PRESENT all|documented`: prints what the released interface has and the
-//! present one lacks, and fails if there is any. `documented` omits the hidden items of the release.
+//! present one lacks, and fails if there is any. `documented` omits the release's hidden items.
 //! Each folder contains the JSON of rustdoc for every crate: in `shipped` for the libraries, and in
 //! `checked` for the checked build of `biglock-verify`.
 //!

@@ -155,7 +155,7 @@ fn misfit<C: Command>(command: &[u8]) -> Misfit {
     number.map_or(Misfit::Refused, Misfit::UnknownVariant)
 }
 
-/// Whether a value ends with a variant that has `#[serde(other)]`. Further bytes are then the fields
+/// Whether a value ends with a variant that has `#[serde(other)]`. Further bytes are the fields
 /// of an unknown variant. Only such an enum accepts an impossible number, and does not keep it.
 fn ends_with_catch_all<C: Command>(value: &[u8]) -> bool {
     let Some((before, _)) = value.split_last_chunk::<4>() else {
@@ -164,7 +164,10 @@ fn ends_with_catch_all<C: Command>(value: &[u8]) -> bool {
     let impossible = u32::MAX.to_be_bytes();
     let encode_again = |bytes: &[u8]| decode::<C>(bytes).map(|value| codec::try_encode(&value));
     let probed = catch_panic(|| encode_again(&[before, &impossible].concat()));
-    matches!(probed, Ok(Ok(again)) if !again.as_ref().is_ok_and(|bytes| bytes.ends_with(&impossible)))
+    let Ok(Ok(again)) = probed else {
+        return false;
+    };
+    !again.is_ok_and(|bytes| bytes.ends_with(&impossible))
 }
 
 /// The command in these bytes, for a model or a log line.

@@ -233,8 +233,8 @@ pub trait SnapshotStore: Send + Sync {
         Ok(())
     }
 
-    /// The node's latest notes on its decoded commands, or no bytes if they are lost. `None` if this
-    /// store keeps no notes.
+    /// The node's latest notes on its decoded commands, or no bytes if they are lost. `None` if
+    /// this store keeps no notes.
     #[doc(hidden)]
     fn load_command_notes(&self) -> Option<Vec<u8>> {
         None

@@ -40,7 +40,9 @@ impl Link {
             } else {
                 continue;
             };
-            tracing::warn!(target: LOG, node, "{local} cannot send to {peer} at {address}: {remedy}");
+            tracing::warn!(
+                target: LOG, node, "{local} cannot send to {peer} at {address}: {remedy}"
+            );
         }
     }
 
@@ -119,6 +121,8 @@ impl DroppedMessages {
             }
         };
         self.logged.insert(mistake);
-        tracing::warn!(target: LOG, node = me.0, "messages from {source} are dropped, because they {what}");
+        tracing::warn!(
+            target: LOG, node = me.0, "messages from {source} are dropped, because they {what}"
+        );
     }
 }

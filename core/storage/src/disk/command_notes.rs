@@ -8,8 +8,8 @@
 //! | 4 | their checksum |
 //! | | the notes, and perhaps the end of longer ones from before |
 //!
-//! The file is overwritten in place, and never synced. A node also runs without its notes, so a file
-//! that is missing, damaged or of another version counts as none.
+//! The file is overwritten in place, and never synced. A node also runs without its notes, so a
+//! file that is missing, damaged or of another version counts as none.
 
 use std::io::{self, ErrorKind, Read};
 
@@ -31,7 +31,7 @@ pub(super) fn read(folder: &dyn Folder) -> Option<Vec<u8>> {
 }
 
 pub(super) fn write(folder: &dyn Folder, notes: &[u8]) -> io::Result<()> {
-    // The path may lead to the folder of another node by now. The node reports a lost folder itself.
+    // The path may lead to another node's folder by now. The node reports a lost folder itself.
     if !folder.is_in_place() {
         return Ok(());
     }
