@@ -59,6 +59,6 @@ pub use config::ClientConfig;
 pub use error::{ClientError, LastResponse};
 pub use handle::Client;
 pub use kv::{KvClient, Swapped, kv_reader};
-pub use pool::{ClientPool, PoolCall};
+pub use pool::{ClientPool, ManualPool, PoolCall};
 pub use status_query::{QueryError, find_node};
 pub use typed::{TypedClient, TypedClientError, typed_reader};

@@ -147,6 +147,7 @@ mod manual {
 #[doc(hidden)]
 pub mod internals {
     pub use crate::authentication::tickets::{Admission, Header, Kind, Ticket, Tickets};
+    pub use crate::client::ManualPool;
     pub use crate::client::system::{ClientSystem, RECEIVE_BUFFER as CLIENT_RECEIVE_BUFFER};
     pub use crate::fragment::{FragmentSender, Packet};
     pub use crate::joined::Joined;

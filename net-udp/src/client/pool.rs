@@ -1,8 +1,6 @@
 //! Clients for async code.
 
 mod admission;
-#[cfg(test)]
-mod tests;
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -226,6 +224,43 @@ impl<C> Worker<C> {
         WAITED.take();
     }
 }
+
+/// A pool without threads, for tests in virtual time. The test takes the turns of its clients.
+pub struct ManualPool<C> {
+    pool: ClientPool<C>,
+    workers: Vec<Worker<C>>,
+}
+
+impl<C> ManualPool<C> {
+    /// The clock measures the time in the queue.
+    pub fn new(clients: Vec<C>, clock: Clock) -> ManualPool<C> {
+        let (calls, waiting) = crossbeam_channel::unbounded();
+        let pool = ClientPool {
+            calls,
+            clients: clients.len(),
+            queue: Arc::new(QueueState::new(clock)),
+        };
+        let worker = |client| Worker::new(client, waiting.clone());
+        let workers = clients.into_iter().map(worker).collect();
+        ManualPool { pool, workers }
+    }
+
+    /// The pool as a caller finds it while this number of clients run a call.
+    pub fn with_busy_clients(&self, busy: usize) -> ClientPool<C> {
+        let mut pool = self.pool.clone();
+        pool.clients -= busy;
+        pool
+    }
+
+    /// Lets this client run the next call to its end. Returns whether a call has waited.
+    pub fn turn(&mut self, client: usize, outside: &Outside) -> bool {
+        let worker = &mut self.workers[client];
+        let call = worker.take_waiting();
+        call.map(|call| worker.run(call, outside)).is_some()
+    }
+}
+
+opaque_debug!(ManualPool<C> where C);
 
 /// The result of [`ClientPool::run`], as a future.
 ///

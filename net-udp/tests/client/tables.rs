@@ -6,6 +6,7 @@ mod long_answers;
 mod near_timeout;
 mod network;
 mod node;
+mod pool;
 mod sender;
 mod timeouts;
 mod windows;

@@ -15,6 +15,8 @@ pub mod gate;
 #[cfg(feature = "harnesses")]
 pub mod manual_time;
 #[cfg(feature = "harnesses")]
+pub mod network;
+#[cfg(feature = "harnesses")]
 mod steps;
 #[cfg(feature = "harnesses")]
 pub mod udp;

@@ -8,12 +8,11 @@
 use std::time::Duration;
 
 use biglock::{NodeId, Time};
-use biglock_udp::{Client, ClientConfig, ClientError};
+use biglock_udp::{Client, ClientError};
 
-use super::network::{Network, Nodes, Site, address};
+use super::network::{Network, Nodes, Site, address, listing};
 use super::node::{NO_IDENTITY, Node, State};
 use super::{Call, check_cells, ms};
-use crate::cluster::CLUSTER;
 
 const OWN: u64 = 5;
 const FOREIGN: u64 = 6;
@@ -158,12 +157,12 @@ impl Cell {
         client.members().unwrap();
         let session = network.site().nodes[&2].sessions[0];
         network.site().pause(ms(10));
-        let begun = network.site().now();
+        let begun = network.now();
         self.set_up(&mut network.site());
         let result = self.repeat(self.call, &network, &mut client);
         let has_expired = matches!(result, Err(ClientError::SessionExpired));
         let admitted = self.first_foreign_request(&network.site().nodes);
-        let moved = admitted.or(has_expired.then(|| network.site().now()));
+        let moved = admitted.or(has_expired.then(|| network.now()));
         match (self.must_move(), moved.map(|time| time.since(begun))) {
             (false, Some(after)) => Err(format!("it leaves its cluster after {after:?}")),
             (false, None) if result.is_err() && self.must_succeed() => Err(format!("{result:?}")),
@@ -175,8 +174,7 @@ impl Cell {
     }
 
     fn connect(&self) -> (Network, Client) {
-        let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), address(1))]);
-        config.timeout = self.timeout;
+        let mut config = listing(&[1], self.timeout);
         match self.known {
             Known::Listed => drop(config.servers.insert(NodeId(2), address(2))),
             Known::ByName => config.addresses.push("two.test:1".parse().unwrap()),

@@ -3,14 +3,11 @@
 
 use std::time::Duration;
 
-use biglock::NodeId;
-use biglock_udp::{Client, ClientConfig, ClientError};
+use biglock_udp::{Client, ClientError};
 
-use super::network::{Network, Site, address};
+use super::network::{Network, Site, listing};
 use super::node::{Node, State};
-use super::sender::Sender;
 use super::{check_cells, ms};
-use crate::cluster::CLUSTER;
 
 const LENGTH: usize = 600_000;
 const TIMEOUT: Duration = ms(10_000);
@@ -139,18 +136,12 @@ impl Cell {
 
     fn judge(&self) -> Result<(), String> {
         let ids = Vec::from_iter(1..=self.nodes);
-        let listed = ids.iter().filter(|id| self.lists_all || **id == 1);
-        let mut config = ClientConfig::new(CLUSTER, listed.map(|id| (NodeId(*id), address(*id))));
-        config.timeout = TIMEOUT;
-        let mut nodes = Node::cluster(&ids, 5, 1);
-        for (id, node) in &mut nodes {
-            node.sender = Some(Sender::new(*id));
-        }
-        let (network, mut client) = Network::with_client(nodes, config);
+        let config = listing(if self.lists_all { &ids } else { &[1] }, TIMEOUT);
+        let (network, mut client) = Network::with_client(Node::cluster_with_senders(&ids), config);
         self.make_earlier_calls(&network, &mut client);
         self.set_up(&mut network.site());
 
-        let begun = network.site().now();
+        let begun = network.now();
         let length = self.call(&mut client).map_err(|why| why.to_string())?;
         let mut site = network.site();
         let time = site.now().since(begun);
@@ -196,20 +187,21 @@ impl Cell {
         }
         if self.leftover == Leftover::TimedOut {
             for node in network.site().nodes.values_mut() {
-                (node.answer_length, node.byte_time) = (2 * LENGTH, 4 * SLOW);
+                (node.answer_length, node.uplink.byte_time) = (2 * LENGTH, 4 * SLOW);
             }
             self.call(client).unwrap_err();
         }
     }
 
     fn set_up(&self, site: &mut Site) {
-        (site.byte_time, site.loss_percent, site.carried) = (BYTE_TIME, self.loss_percent, 0);
+        site.set_byte_time(BYTE_TIME);
+        (site.loss_percent, site.carried) = (self.loss_percent, 0);
         let now = site.now();
         for (id, node) in &mut site.nodes {
             let late = if *id == 1 { self.late.0 } else { self.late.1 };
             (node.answer_length, node.stalls_until) = (LENGTH, now + late);
             node.is_busy = self.fault == Fault::Busy && *id == 1;
-            node.byte_time = match self.fault {
+            node.uplink.byte_time = match self.fault {
                 Fault::Slow if *id == 1 => SLOW,
                 Fault::AllSlow => HALF_SLOW,
                 _ => Duration::ZERO,

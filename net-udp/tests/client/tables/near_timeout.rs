@@ -3,14 +3,11 @@
 
 use std::time::Duration;
 
-use biglock::NodeId;
-use biglock_udp::{Client, ClientConfig};
+use biglock_udp::Client;
 
-use super::network::{Network, Nodes, address};
+use super::network::{Network, Nodes, listing};
 use super::node::{Node, State};
-use super::sender::Sender;
 use super::{check_cells, ms};
-use crate::cluster::CLUSTER;
 
 const TIMEOUT: Duration = ms(10_000);
 
@@ -77,9 +74,9 @@ fn refusals_before_long_answers_do_not_delay_a_later_failover() {
         client.read("a").unwrap();
     }
     network.site().failure = Some((0, State::Silent));
-    let begun = network.site().now();
+    let begun = network.now();
     client.read("a").unwrap();
-    let time = network.site().now().since(begun);
+    let time = network.now().since(begun);
     assert!(time < ms(200), "{time:?}");
 }
 
@@ -153,13 +150,8 @@ pub fn three_nodes(earlier_reads: u32) -> (Network, Client) {
 }
 
 fn three_nodes_with_timeout(timeout: Duration, earlier_reads: u32) -> (Network, Client) {
-    let mut config = ClientConfig::new(CLUSTER, [1, 2, 3].map(|id| (NodeId(id), address(id))));
-    config.timeout = timeout;
-    let mut nodes = Node::cluster(&[1, 2, 3], 5, 1);
-    for (id, node) in &mut nodes {
-        node.sender = Some(Sender::new(*id));
-    }
-    let (network, mut client) = Network::with_client(nodes, config);
+    let nodes = Node::cluster_with_senders(&[1, 2, 3]);
+    let (network, mut client) = Network::with_client(nodes, listing(&[1, 2, 3], timeout));
     for _ in 0..earlier_reads {
         client.read("a").unwrap();
     }
@@ -173,12 +165,12 @@ impl Cell {
         let length = TIMEOUT.as_micros() as u64 * self.percent / 100 / link.max(first.min(others));
         let mut site = network.site();
         let now = site.now();
-        site.byte_time = Duration::from_micros(link);
+        site.set_byte_time(Duration::from_micros(link));
         for (id, node) in &mut site.nodes {
             let which = usize::from(*id > 1);
             node.answer_length = length as usize;
             node.stalls_until = now + ms(self.late[which]);
-            node.byte_time = Duration::from_micros([first, others][which]);
+            node.uplink.byte_time = Duration::from_micros([first, others][which]);
         }
         drop(site);
         client.read("a").map(drop).map_err(|why| why.to_string())

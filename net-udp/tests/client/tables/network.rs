@@ -6,8 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use biglock::lock::{Guarded, Monitor};
-use biglock::{Clock, Outside, Time};
+use biglock::{NodeId, Time};
+use biglock_doubles::network::{Link, VirtualNetwork};
 use biglock_udp::codec::SAFE_DATAGRAM;
 use biglock_udp::internals::{
     CLIENT_RECEIVE_BUFFER, ClientDatagrams, ClientSystem, Datagrams, HostLookups, Received,
@@ -17,6 +17,7 @@ use fastrand::Rng;
 
 use super::ms;
 use super::node::{Node, State};
+use crate::cluster::CLUSTER;
 
 /// More datagrams than the client sends in any cell.
 const MAX_DATAGRAMS: u32 = 20_000;
@@ -24,6 +25,13 @@ const MAX_DATAGRAMS: u32 = 20_000;
 /// The address of a host. No real socket has its port.
 pub fn address(host: u64) -> SocketAddr {
     ([127, 0, 0, host as u8], 0).into()
+}
+
+/// The configuration of a client that lists these nodes, each at the host of its number.
+pub fn listing(ids: &[u64], timeout: Duration) -> ClientConfig {
+    let mut config = ClientConfig::new(CLUSTER, ids.iter().map(|id| (NodeId(*id), address(*id))));
+    (config.timeout, config.patience) = (timeout, Duration::from_secs(3600));
+    config
 }
 
 /// The nodes, by their hosts.
@@ -37,19 +45,14 @@ enum Event {
     Change(Box<dyn FnOnce(&mut Nodes) + Send>),
 }
 
+#[derive(Default)]
 pub struct Site {
     pub nodes: Nodes,
-    /// The time that a byte takes on the client's link.
-    pub byte_time: Duration,
-    /// The delay of that link in each direction.
-    pub delay: Duration,
-    /// Until when that link is in use, towards the nodes and back.
-    link_in_use: [Time; 2],
-    /// The same for the link of each node.
-    uplink_in_use: BTreeMap<u64, Time>,
-    /// The bytes that pass those links at once before they become slow, as with a token bucket.
-    pub burst: usize,
-    /// The longest time that a datagram has spent there.
+    network: VirtualNetwork<Event>,
+    /// The two directions of the client's link.
+    to_nodes: Link,
+    to_client: Link,
+    /// The longest time that a datagram has spent on the link of its node.
     pub longest_queue: Duration,
     /// The share of datagrams that are lost before the client's link, in each direction.
     pub loss_percent: u8,
@@ -59,17 +62,24 @@ pub struct Site {
     pub sent_by: BTreeMap<u64, usize>,
     /// The first node that has sent so many bytes gets this state. Another one leads then.
     pub failure: Option<(usize, State)>,
-    /// In the order of their times.
-    events: VecDeque<(Time, Event)>,
     closed_ports: VecDeque<SocketAddr>,
     lookup: Option<NodeAddress>,
     sent: u32,
-    time: Monitor<NoState>,
 }
 
 impl Site {
     pub fn now(&self) -> Time {
-        self.time.clock().now()
+        self.network.now()
+    }
+
+    /// Sets the time that a byte takes on the client's link.
+    pub fn set_byte_time(&mut self, time: Duration) {
+        (self.to_nodes.byte_time, self.to_client.byte_time) = (time, time);
+    }
+
+    /// Sets the delay of the client's link in each direction.
+    pub fn set_delay(&mut self, delay: Duration) {
+        (self.to_nodes.delay, self.to_client.delay) = (delay, delay);
     }
 
     pub fn change_after(
@@ -77,7 +87,8 @@ impl Site {
         wait: Duration,
         change: impl FnOnce(&mut Nodes) + Send + 'static,
     ) {
-        self.schedule(self.now() + wait, Event::Change(Box::new(change)));
+        self.network
+            .schedule(self.now() + wait, Event::Change(Box::new(change)));
     }
 
     /// Lets time pass while the client is idle.
@@ -87,40 +98,24 @@ impl Site {
             unread.extend(self.run(until));
         }
         for (host, datagram) in unread {
-            self.schedule(until, Event::FromNode(host, datagram));
+            self.network
+                .schedule(until, Event::FromNode(host, datagram));
         }
-    }
-
-    fn schedule(&mut self, time: Time, event: Event) {
-        let place = self.events.partition_point(|(other, _)| *other <= time);
-        self.events.insert(place, (time, event));
-    }
-
-    /// When a datagram that leaves now has crossed the client's link.
-    fn cross_link(&mut self, direction: usize, length: usize) -> Time {
-        let begin = self.link_in_use[direction].max(self.now());
-        self.link_in_use[direction] = begin + self.byte_time * length as u32;
-        self.link_in_use[direction] + self.delay
     }
 
     /// Lets time pass up to `until`, a closed port, or a datagram for the client.
     fn run(&mut self, until: Time) -> Option<(u64, Vec<u8>)> {
         loop {
-            let event = self.events.front().map_or(Time::NEVER, |(time, _)| *time);
-            let work = self.nodes.values().map(Node::due).min();
-            let next = event.min(work.unwrap_or(Time::NEVER));
-            if next.min(until) > self.now() {
-                self.time.tick(&mut Outside::caller(), next.min(until));
-            }
-            if next > until {
-                return None;
-            }
-            if next < event {
+            let work = (self.nodes.values().map(Node::due)).fold(Time::NEVER, Time::min);
+            let Some(event) = self.network.advance(work.min(until)) else {
+                if work > until {
+                    return None;
+                }
                 self.send_replies();
                 continue;
-            }
+            };
             let state = |nodes: &Nodes, host| nodes.get(&host).map_or(State::Killed, |it| it.state);
-            match self.events.pop_front()?.1 {
+            match event {
                 Event::Change(change) => change(&mut self.nodes),
                 Event::AtLink(host, datagram) => self.send_to_client(host, datagram),
                 Event::FromNode(host, datagram) if state(&self.nodes, host) == State::Runs => {
@@ -147,14 +142,11 @@ impl Site {
             replies.extend(node.take_replies(now).into_iter().map(|it| (*host, it)));
         }
         for (host, datagram) in replies {
-            let slow_bytes = datagram.len().saturating_sub(self.burst);
-            self.burst = self.burst.saturating_sub(datagram.len());
-            let time = self.nodes[&host].byte_time * slow_bytes as u32;
-            let in_use = self.uplink_in_use.entry(host).or_default();
-            *in_use = now.max(*in_use) + time;
-            self.longest_queue = self.longest_queue.max(in_use.since(now));
-            match *in_use {
-                later if later > now => self.schedule(later, Event::AtLink(host, datagram)),
+            let uplink = &mut self.nodes.get_mut(&host).unwrap().uplink;
+            let arrival = uplink.carry(now, datagram.len());
+            self.longest_queue = self.longest_queue.max(uplink.backlog(now));
+            match arrival {
+                later if later > now => self.network.schedule(later, Event::AtLink(host, datagram)),
                 _ => self.send_to_client(host, datagram),
             }
         }
@@ -170,8 +162,8 @@ impl Site {
         if let Some((_, state)) = self.failure.take_if(|(after, _)| after <= sent) {
             self.fail(host, state);
         }
-        let arrival = self.cross_link(1, datagram.len());
-        self.schedule(arrival, Event::FromNode(host, datagram));
+        let (length, arrival) = (datagram.len(), Event::FromNode(host, datagram));
+        self.network.send(&mut self.to_client, length, arrival);
     }
 
     fn fail(&mut self, host: u64, state: State) {
@@ -192,36 +184,30 @@ pub struct Network(Arc<Mutex<Site>>);
 
 impl Network {
     /// Every host name resolves to host 2.
-    pub fn with_client(nodes: Nodes, mut config: ClientConfig) -> (Network, Client) {
-        config.patience = Duration::from_secs(3600);
-        let clock = Clock::manual();
-        let network = Network(Arc::new(Mutex::new(Site {
+    pub fn with_client(nodes: Nodes, config: ClientConfig) -> (Network, Client) {
+        Network::with_seeded_client(nodes, config, 1)
+    }
+
+    pub fn with_seeded_client(nodes: Nodes, config: ClientConfig, seed: u64) -> (Network, Client) {
+        let mut site = Site {
             nodes,
-            byte_time: Duration::ZERO,
-            delay: ms(1),
-            link_in_use: [Time::ZERO; 2],
-            uplink_in_use: BTreeMap::new(),
-            burst: 0,
-            longest_queue: Duration::ZERO,
-            loss_percent: 0,
             random: Rng::with_seed(1),
-            carried: 0,
-            sent_by: BTreeMap::new(),
-            failure: None,
-            events: VecDeque::new(),
-            closed_ports: VecDeque::new(),
-            lookup: None,
-            sent: 0,
-            time: Monitor::with_clock(NoState, clock.clone()),
-        })));
+            ..Site::default()
+        };
+        site.set_delay(ms(1));
+        let (clock, network) = (site.network.clock(), Network(Arc::new(Mutex::new(site))));
         let system = ClientSystem {
             socket: Box::new(network.clone()),
             local: address(100),
             lookups: Box::new(network.clone()),
             clock,
-            seed: 1,
+            seed,
         };
         (network, Client::over(config, system))
+    }
+
+    pub fn now(&self) -> Time {
+        self.site().now()
     }
 
     pub fn site(&self) -> MutexGuard<'_, Site> {
@@ -234,7 +220,7 @@ impl Network {
 
 impl Datagrams for Network {
     fn send(&self, bytes: &[u8], to: SocketAddr, _: Option<IpAddr>) -> io::Result<()> {
-        let mut site = self.site();
+        let site = &mut *self.site();
         site.sent += 1;
         assert_ne!(site.sent, MAX_DATAGRAMS, "the client sends without end");
         // The client tries longer ones on loopback. This link does not carry them.
@@ -242,8 +228,8 @@ impl Datagrams for Network {
             return Ok(());
         }
         let host = (1..100).find(|host| address(*host) == to).unwrap();
-        let arrival = site.cross_link(0, bytes.len());
-        site.schedule(arrival, Event::ToNode(host, bytes.into()));
+        let arrival = Event::ToNode(host, bytes.into());
+        site.network.send(&mut site.to_nodes, bytes.len(), arrival);
         Ok(())
     }
 
@@ -290,21 +276,4 @@ impl HostLookups for Network {
     fn next(&self, _: Duration) -> Option<(NodeAddress, io::Result<Vec<SocketAddr>>)> {
         Some((self.site().lookup.take()?, Ok(vec![address(2)])))
     }
-}
-
-/// Only a monitor can move a manual clock.
-struct NoState;
-
-impl Guarded for NoState {
-    type Digest = ();
-    type Audience = ();
-    const AUDIENCES: &'static [()] = &[];
-
-    fn digest(&self) {}
-
-    fn check(&self, (): &()) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn give_up(&mut self, _: &'static str) {}
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use biglock::{NodeId, Position, SessionReply, SessionRequest, Time};
+use biglock_doubles::network::Link;
 use biglock_udp::codec::{
     self, Ack, AnyAsk, ClientReply, ClientRequest, Content, Fragment, MemberInfo, Outcome, Part,
     SAFE_DATAGRAM,
@@ -27,8 +28,9 @@ const FRAGMENT: usize = 1000;
 
 const CLIENT: NodeId = NodeId(0);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum State {
+    #[default]
     Runs,
     /// It runs, and only other nodes reach it.
     Hidden,
@@ -37,13 +39,23 @@ pub enum State {
     Killed,
 }
 
+/// A command that tells the node how long it takes, and how long its answer is.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub struct Script {
+    pub number: usize,
+    pub work: Duration,
+    pub answer_length: usize,
+    pub padding: Bytes,
+}
+
+#[derive(Default)]
 pub struct Node {
     id: NodeId,
     tag: u64,
     pub state: State,
     /// The leader that it names, and the host of that.
     pub leader: Option<(u64, u64)>,
-    /// The same for each member.
+    /// The number and the host of each member.
     pub members: Vec<(u64, u64)>,
     /// It waits for its first snapshot, so it serves no read.
     pub joins: bool,
@@ -55,8 +67,8 @@ pub struct Node {
     pub answer_length: usize,
     /// It answers no call before this time, and no query.
     pub stalls_until: Time,
-    /// The time that a byte takes on its own link.
-    pub byte_time: Duration,
+    /// Its own link, which its replies cross before that of the client.
+    pub uplink: Link,
     /// Without it, all fragments of a reply leave at once.
     pub sender: Option<Sender>,
     /// The client and the number of the latest call.
@@ -65,6 +77,10 @@ pub struct Node {
     pub first_admitted: Option<Time>,
     /// The session of each command that it has accepted.
     pub sessions: Vec<u64>,
+    /// Whether each command is a [`Script`].
+    pub runs_scripts: bool,
+    /// The number of each script that has run, by its session and its sequence number.
+    pub scripts: BTreeMap<(u64, u64), usize>,
     opened: u64,
     /// The replies by their numbers, with the time at which each leaves.
     pending: BTreeMap<u64, (Time, ClientReply)>,
@@ -81,25 +97,10 @@ impl Node {
         Node {
             id: NodeId(id),
             tag,
-            state: State::Runs,
             leader: Some(leader),
             members: vec![(id, host), leader],
-            joins: false,
-            is_busy: false,
-            work: Duration::ZERO,
-            listing: Duration::ZERO,
             answer_length: 1,
-            stalls_until: Time::ZERO,
-            byte_time: Duration::ZERO,
-            sender: None,
-            latest_call: (0, 0),
-            first_admitted: None,
-            sessions: Vec::new(),
-            opened: 0,
-            pending: BTreeMap::new(),
-            long_reply: None,
-            upload: (0, Vec::new()),
-            ready: Vec::new(),
+            ..Node::default()
         }
     }
 
@@ -111,6 +112,15 @@ impl Node {
             (id, node)
         };
         ids.iter().map(node).collect()
+    }
+
+    /// A cluster that node 1 leads, and whose nodes use the shipped sender of fragments.
+    pub fn cluster_with_senders(ids: &[u64]) -> Nodes {
+        let mut nodes = Node::cluster(ids, 5, 1);
+        for (id, node) in &mut nodes {
+            node.sender = Some(Sender::new(*id));
+        }
+        nodes
     }
 
     /// Whether the node that it names does lead.
@@ -232,8 +242,17 @@ impl Node {
                 let session = 1000 * self.tag + self.opened;
                 Outcome::Session(SessionReply::Opened { session })
             }
-            AnyAsk::Session(SessionRequest::Call { session, .. }) => {
+            AnyAsk::Session(SessionRequest::Call {
+                session,
+                sequence,
+                command,
+                ..
+            }) => {
                 self.sessions.push(session);
+                if self.runs_scripts {
+                    let script = biglock::codec::decode(&command).unwrap();
+                    return self.run_script(now, (session, sequence), &script);
+                }
                 Outcome::Session(SessionReply::Done(answer))
             }
             AnyAsk::Session(_) => Outcome::Session(SessionReply::Closed),
@@ -241,6 +260,14 @@ impl Node {
             _ => Outcome::Changed,
         };
         (now + self.work, outcome)
+    }
+
+    /// A copy of a command gets the stored reply at once.
+    fn run_script(&mut self, now: Time, command: (u64, u64), script: &Script) -> (Time, Outcome) {
+        let is_copy = self.scripts.insert(command, script.number).is_some();
+        let ready = if is_copy { now } else { now + script.work };
+        let answer = vec![0; script.answer_length].into();
+        (ready, Outcome::Session(SessionReply::Done(answer)))
     }
 
     fn list_members(&self) -> Outcome {

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock_udp::{ClientConfig, ClientError, LastResponse};
+use biglock_udp::{ClientError, LastResponse};
 
-use super::network::{Network, Nodes, Site, address};
+use super::network::{Network, Nodes, Site, listing};
 use super::node::{Node, State};
 use super::{Call, check_cells, ms};
-use crate::cluster::CLUSTER;
 
 /// The length of a long message. A slow link takes three timeouts for it.
 const LONG: usize = 120_000;
@@ -100,8 +99,7 @@ fn a_timeout_says_what_the_client_waited_for() {
 /// a snapshot of its own.
 #[test]
 fn a_backup_stays_with_the_node_that_has_prepared_it() {
-    let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), address(1))]);
-    config.timeout = ms(10_000);
+    let config = listing(&[1], ms(10_000));
     let (network, mut client) = Network::with_client(Node::cluster(&[1, 2, 3], 5, 2), config);
     for (after, is_busy) in [(ms(2), true), (ms(500), false)] {
         network.site().change_after(after, move |nodes| {
@@ -126,9 +124,7 @@ impl Cell {
     }
 
     fn judge(&self) -> Result<(), String> {
-        let servers = self.nodes.iter().map(|id| (NodeId(*id), address(*id)));
-        let mut config = ClientConfig::new(CLUSTER, servers);
-        config.timeout = self.timeout;
+        let config = listing(self.nodes, self.timeout);
         let (network, mut client) = Network::with_client(Node::cluster(self.nodes, 5, 2), config);
         for _ in 0..if self.is_new { 0 } else { 20 } {
             client.call("a").and_then(|_| client.read("a")).unwrap();
@@ -168,8 +164,8 @@ impl Cell {
         let elect =
             |leader| move |nodes: &mut Nodes| nodes.values_mut().for_each(|it| it.follow(leader));
         match self.cause {
-            _ if self.is_sparse => site.byte_time = timeout / 3000 * 21 / 20,
-            Cause::SlowRequest | Cause::SlowAnswer => site.byte_time = timeout * 3 / LONG as u32,
+            _ if self.is_sparse => site.set_byte_time(timeout / 3000 * 21 / 20),
+            Cause::SlowRequest | Cause::SlowAnswer => site.set_byte_time(timeout * 3 / LONG as u32),
             Cause::WorksAfterElection => {
                 elect(None)(&mut site.nodes);
                 site.change_after(timeout / 5, elect(Some(2)));

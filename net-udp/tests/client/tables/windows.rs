@@ -67,9 +67,10 @@ impl Cell {
     fn read(&self) -> Result<Duration, String> {
         let (network, mut client) = three_nodes(0);
         let mut site = network.site();
-        (site.delay, site.burst) = (self.round_trip / 2, self.burst);
+        site.set_delay(self.round_trip / 2);
         for node in site.nodes.values_mut() {
-            (node.answer_length, node.byte_time) = (self.length, self.byte_time());
+            (node.answer_length, node.uplink.byte_time) = (self.length, self.byte_time());
+            node.uplink.burst = self.burst;
         }
         drop(site);
         client.read("a").map_err(|why| why.to_string())?;

@@ -1,7 +1,6 @@
 //! Up to five nodes with the default settings in virtual time: the protocol and the transport, over
 //! links with a rate, a queue and a delay. One thread takes all turns.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
@@ -10,6 +9,7 @@ use std::time::Duration;
 use biglock::lock::Guarded;
 use biglock::raft::{Ballot, Members, Raft, Settings, StateVersion, StepContext};
 use biglock::{Clock, Inbox, Message, NodeId, Outside, Receive, Stored, Time, Transport};
+use biglock_doubles::network::{Link, VirtualNetwork};
 use biglock_udp::internals::{Datagrams, Received, Receiver, Sender, System, WaiterKind};
 use biglock_udp::{Keys, UdpConfig, UdpTransport};
 use fastrand::Rng;
@@ -49,9 +49,9 @@ struct Node {
     receiver: Receiver,
     sender: Sender,
     ports: Arc<Ports>,
-    /// When it acts next without a datagram, and when its link has sent all that waits.
+    /// When it acts next without a datagram.
     due: Time,
-    free: Time,
+    uplink: Link,
 }
 
 pub struct Cluster {
@@ -62,11 +62,9 @@ pub struct Cluster {
     pub carried: [usize; 5],
     /// The longest time in a queue.
     pub longest_wait: Duration,
-    pub now: Time,
     nodes: Vec<Node>,
-    /// The datagrams in flight, by arrival: sender, receiver and bytes.
-    wire: BTreeMap<(Time, u64), (usize, usize, Vec<u8>)>,
-    datagrams: u64,
+    /// Each datagram has its sender, its receiver and its bytes.
+    network: VirtualNetwork<(usize, usize, Vec<u8>)>,
     random: Rng,
 }
 
@@ -76,7 +74,7 @@ fn address(node: usize) -> SocketAddr {
 }
 
 impl Node {
-    fn new(node: usize, nodes: usize, at: StepContext) -> Node {
+    fn new(node: usize, nodes: usize, at: StepContext, clock: Clock) -> Node {
         let id = |node: usize| NodeId(node as u64 + 1);
         let mut config = UdpConfig::new(id(node), 1, address(node));
         config.peers = (0..nodes).map(|node| (id(node), address(node))).collect();
@@ -84,7 +82,7 @@ impl Node {
         config.keys = Some(Keys::new(["the-key-of-the-tests-of-slow-links"]).unwrap());
         let ports = Arc::new(Ports::default());
         let system = Arc::new(Seeded(Mutex::new(Rng::with_seed(at.random))));
-        let udp = UdpTransport::over(config, ports.clone(), system, Clock::manual()).unwrap();
+        let udp = UdpTransport::over(config, ports.clone(), system, clock).unwrap();
         let threads = udp.threads(&mut Outside::caller(), Inbox::new(ports.clone()));
         let (receiver, sender, _) = threads.unwrap();
         let mut settings = Settings::new(id(node), Members::voting((0..nodes).map(id)));
@@ -101,7 +99,7 @@ impl Node {
             sender,
             ports,
             due: Time::ZERO,
-            free: Time::ZERO,
+            uplink: Link::default(),
         }
     }
 
@@ -116,7 +114,6 @@ impl Node {
     /// Does all that is due. The disk and the state machine take no time.
     fn turn(&mut self, at: StepContext) {
         let (outside, raft) = (&mut Outside::caller(), &mut self.raft);
-        self.udp.monitor().tick(outside, at.now);
         if self.ports.arrived.lock().unwrap().is_some() {
             assert!(self.receiver.turn(outside));
         }
@@ -154,20 +151,18 @@ impl Cluster {
 
     /// Node 0 leads, and all have its first entry.
     pub fn of(nodes: usize, link: Uplink) -> Cluster {
-        let (now, mut random) = (Time::ZERO, Rng::with_seed(1));
+        let (network, mut random) = (VirtualNetwork::default(), Rng::with_seed(1));
         let node = |node| {
-            let random = random.u64(..);
-            Node::new(node, nodes, StepContext { now, random })
+            let (now, random) = (network.now(), random.u64(..));
+            Node::new(node, nodes, StepContext { now, random }, network.clock())
         };
         let mut cluster = Cluster {
             link: FAST,
             cut: None,
             carried: [0; 5],
             longest_wait: Duration::ZERO,
-            now,
             nodes: (0..nodes).map(node).collect(),
-            wire: BTreeMap::new(),
-            datagrams: 0,
+            network,
             random,
         };
         let ballot = cluster.leader(Raft::campaign);
@@ -190,25 +185,25 @@ impl Cluster {
 
     /// Runs a section of the leader.
     pub fn leader<R>(&mut self, section: impl FnOnce(&mut Raft, StepContext) -> R) -> R {
-        let (now, random) = (self.now, self.random.u64(..));
+        let (now, random) = (self.network.now(), self.random.u64(..));
         self.nodes[0].due = now;
         section(&mut self.nodes[0].raft, StepContext { now, random })
     }
 
     pub fn run_for(&mut self, time: Duration) -> Duration {
-        let end = self.now + time;
-        self.run_until(|cluster| cluster.now >= end)
+        let end = self.network.now() + time;
+        self.run_until(|cluster| cluster.network.now() >= end)
     }
 
     /// Runs until `is_done`, and returns how long that took. All that time, the first leader must
     /// lead, and no follower that it can reach may miss it.
     pub fn run_until(&mut self, is_done: impl Fn(&Cluster) -> bool) -> Duration {
-        let (begin, link) = (self.now, self.link);
+        let (begin, link) = (self.network.now(), self.link);
         let is_connected = |cluster: &Cluster, node| cluster.raft(node).leader() == Some(NodeId(1));
         let mut follows = [true, false, false, false, false];
         while !is_done(self) {
             self.step();
-            let time = self.now.since(begin);
+            let time = self.network.now().since(begin);
             assert!(time.as_secs() < 300, "it does not end on {link:?}");
             for node in (0..self.nodes.len()).filter(|node| self.cut != Some(*node)) {
                 let before = std::mem::replace(&mut follows[node], is_connected(self, node));
@@ -218,20 +213,18 @@ impl Cluster {
                 );
             }
         }
-        self.now.since(begin)
+        self.network.now().since(begin)
     }
 
     /// Handles the next timer or datagram.
     fn step(&mut self) {
         let timers = self.nodes.iter().map(|node| node.due).zip(0..);
-        let (mut time, mut node) = timers.min().unwrap();
-        if let Some(next) = self.wire.first_entry().filter(|next| next.key().0 <= time) {
-            let ((arrival, _), (from, to, bytes)) = next.remove_entry();
+        let (due, mut node) = timers.min().unwrap();
+        if let Some((from, to, bytes)) = self.network.advance(due) {
             *self.nodes[to].ports.arrived.lock().unwrap() = Some((address(from), bytes));
-            (time, node) = (arrival, to);
+            node = to;
         }
-        self.now = self.now.max(time);
-        let (now, random) = (self.now, self.random.u64(..));
+        let (now, random) = (self.network.now(), self.random.u64(..));
         self.nodes[node].turn(StepContext { now, random });
         let sent = std::mem::take(&mut *self.nodes[node].ports.sent.lock().unwrap());
         for (to, bytes) in sent {
@@ -240,17 +233,15 @@ impl Cluster {
     }
 
     fn carry(&mut self, from: usize, to: usize, bytes: Vec<u8>) {
-        let (free, length) = (&mut self.nodes[from].free, bytes.len() + HEADERS);
-        let wait = free.since(self.now);
+        let (uplink, length) = (&mut self.nodes[from].uplink, bytes.len() + HEADERS);
+        let wait = uplink.backlog(self.network.now());
         self.carried[to] += length;
         if self.cut == Some(from) || self.cut == Some(to) || wait > self.link.queue {
             return;
         }
         self.longest_wait = self.longest_wait.max(wait);
-        *free = self.now + wait + self.link.time_for(length);
-        self.datagrams += 1;
-        let arrival = (*free + self.link.round_trip / 2, self.datagrams);
-        self.wire.insert(arrival, (from, to, bytes));
+        (uplink.byte_time, uplink.delay) = (self.link.time_for(1), self.link.round_trip / 2);
+        self.network.send(uplink, length, (from, to, bytes));
     }
 }
 

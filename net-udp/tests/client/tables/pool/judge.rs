@@ -5,16 +5,16 @@ use std::ops::Range;
 use std::time::Duration;
 
 use biglock::Time;
+use biglock_udp::{ClientError, LastResponse};
 
 use super::run::{CLIENTS, Caller, Ended, Planned, TIMEOUT};
-use super::{Cell, Load, millis};
-use crate::{ClientError, LastResponse};
+use super::{Cell, Load, ms};
 
 /// After an outage, a client repeats its request within this time.
-const RECONNECTION: Duration = millis(1500);
+const RECONNECTION: Duration = ms(1500);
 
 /// A client notices its deadline within this time.
-const PRECISION: Duration = millis(1);
+const PRECISION: Duration = ms(1);
 
 /// An overloaded pool spends at least this part of its time on calls that succeed, in percent.
 const RATE: u32 = 90;

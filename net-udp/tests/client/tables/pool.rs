@@ -2,7 +2,6 @@
 //! `judge` has what a user must see in each cell.
 
 mod judge;
-mod node;
 mod run;
 
 use std::ops::Range;
@@ -10,14 +9,11 @@ use std::time::Duration;
 
 use biglock::Time;
 
+use super::{check_cells, ms};
 use run::{CLIENTS, Caller, Closure, MAX_COMMAND, Planned, run};
 
-const fn millis(millis: u64) -> Duration {
-    Duration::from_millis(millis)
-}
-
 /// For how long calls arrive at a steady rate.
-const STEADY_TIME: Duration = millis(40_000);
+const STEADY_TIME: Duration = ms(40_000);
 
 #[derive(Clone, Copy, Debug)]
 enum Load {
@@ -79,16 +75,16 @@ struct Cell {
 impl Load {
     /// The parts of the load: their start, their work for each client, and their rate, if any.
     fn parts(self) -> Vec<(Duration, Duration, Option<u32>)> {
-        let batch = |at, seconds| (millis(at), Duration::from_secs(seconds), None);
-        let steady = |at, time, percent| (millis(at), time * percent / 100, Some(percent));
+        let batch = |at, seconds| (ms(at), Duration::from_secs(seconds), None);
+        let steady = |at, time, percent| (ms(at), time * percent / 100, Some(percent));
         match self {
             Load::Batch(seconds) => vec![batch(0, seconds)],
             Load::TwoBatches => vec![batch(0, 14), batch(4000, 2)],
             Load::Steady(percent) => vec![steady(0, STEADY_TIME, percent)],
             Load::OverloadThenBatch => vec![
-                steady(0, millis(5000), 600),
+                steady(0, ms(5000), 600),
                 batch(40_000, 8),
-                steady(40_000, millis(10_000), 20),
+                steady(40_000, ms(10_000), 20),
             ],
         }
     }
@@ -98,7 +94,7 @@ impl Calls {
     /// The closure with this number, which follows this much work for each client.
     fn closure(self, number: usize, work_before: Duration) -> Closure {
         let taking = |time| Closure {
-            node_work: millis(time),
+            node_work: ms(time),
             ..Closure::default()
         };
         let mut closure = taking(130);
@@ -111,10 +107,10 @@ impl Calls {
                 closure = kinds[number / 7 % 3].closure(number, work_before);
             }
             Calls::RarelySlow if number % 50 == 49 => closure = taking(900),
-            Calls::SlowThenQuick if work_before < millis(6000) => closure = taking(2000),
-            Calls::QuickThenSlow if work_before > millis(32_000) => closure = taking(900),
+            Calls::SlowThenQuick if work_before < ms(6000) => closure = taking(2000),
+            Calls::QuickThenSlow if work_before > ms(32_000) => closure = taking(900),
             Calls::TwoRequests => closure.repeats = true,
-            Calls::OwnWork => closure.own_work = millis(300),
+            Calls::OwnWork => closure.own_work = ms(300),
             Calls::SomeTooLarge if number % 3 == 2 => closure.command_bytes = MAX_COMMAND,
             _ => {}
         }
@@ -138,7 +134,7 @@ impl Callers {
     fn caller(self, number: usize) -> Caller {
         match (self, number % 4) {
             (Callers::SomeDropUnpolled, 0) => Caller::DropsUnpolled,
-            (Callers::SomeGiveUp, 0) => Caller::GivesUp(millis(3000)),
+            (Callers::SomeGiveUp, 0) => Caller::GivesUp(ms(3000)),
             (_, 1) => Caller::PollsLater,
             _ => Caller::Polls,
         }
@@ -151,7 +147,7 @@ impl Closure {
         if self.is_too_large() {
             return Duration::ZERO;
         }
-        let request = self.node_work + node::transfer_time(self.command_bytes + self.answer_bytes);
+        let request = self.node_work + run::transfer_time(self.command_bytes + self.answer_bytes);
         request * (1 + u32::from(self.repeats)) + self.own_work
     }
 
@@ -224,18 +220,9 @@ fn cells() -> Vec<Cell> {
 
 #[test]
 fn a_pool_sends_the_calls_that_it_has_time_for_and_keeps_its_rate() {
-    let (cells, mut wrong) = (cells(), Vec::new());
-    for cell in &cells {
+    check_cells(&cells(), |cell| {
         let plan = cell.plan();
         let (ended, ran) = run(&plan, cell.outage.time());
-        if let Err(why) = judge::judge(cell, &plan, &ended, &ran) {
-            wrong.push(format!("{cell:?}: {why}"));
-        }
-    }
-    let (count, all) = (wrong.len(), cells.len());
-    assert!(
-        count == 0,
-        "{count} of {all} cells are wrong:\n{}",
-        wrong.join("\n")
-    );
+        judge::judge(cell, &plan, &ended, &ran)
+    });
 }

@@ -6,20 +6,30 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use biglock::{Outside, Time};
+use biglock_doubles::network::VirtualNetwork;
+use biglock_udp::internals::ManualPool;
+use biglock_udp::{Client, ClientError, PoolCall};
 
-use super::super::{ClientPool, PoolCall, QueueState, Worker};
-use super::node::{ManualClock, Surroundings, command};
-use crate::{Client, ClientError};
+use crate::tables::network::{Network, listing};
+use crate::tables::node::{Node, Script, State};
 
 pub(super) const CLIENTS: usize = 2;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const MAX_COMMAND: usize = 10_000;
+
+/// The link of each client.
+const DELAY: Duration = Duration::from_millis(5);
+const BYTE_TIME: Duration = Duration::from_micros(50);
+
+/// About the time that a request and its reply spend on the link, if they have this many bytes.
+pub(super) fn transfer_time(bytes: usize) -> Duration {
+    DELAY * 2 + BYTE_TIME * (bytes as u32 + 150)
+}
 
 /// What a closure does.
 #[derive(Clone, Copy, Default)]
@@ -64,21 +74,41 @@ pub(super) struct Ended {
     pub(super) second: Option<(Result<(), ClientError>, Duration)>,
 }
 
-type PooledClient = (Client, Surroundings);
+type PooledClient = (Network, Client);
 
-fn run_closure((client, around): &mut PooledClient, number: usize, closure: Closure) -> Ended {
-    let (work, begun) = (closure.node_work, around.now());
-    let command = command(number, work, closure.command_bytes, closure.answer_bytes);
-    let (result, decided) = (client.call(command.clone()).map(drop), around.now());
+/// A client with a node of its own, which is silent during the outage.
+fn connect(seed: u64, outage: &Range<Time>) -> PooledClient {
+    let (mut nodes, mut config) = (Node::cluster_with_senders(&[1]), listing(&[1], TIMEOUT));
+    nodes.get_mut(&1).unwrap().runs_scripts = true;
+    (config.max_command_bytes, config.patience) = (Some(MAX_COMMAND), 6 * TIMEOUT);
+    let (network, client) = Network::with_seeded_client(nodes, config, seed);
+    network.site().set_delay(DELAY);
+    network.site().set_byte_time(BYTE_TIME);
+    for (time, state) in [(outage.start, State::Silent), (outage.end, State::Runs)] {
+        let wait = time.since(Time::ZERO);
+        (network.site()).change_after(wait, move |nodes| nodes.get_mut(&1).unwrap().state = state);
+    }
+    (network, client)
+}
+
+fn run_closure((network, client): &mut PooledClient, number: usize, closure: Closure) -> Ended {
+    let command = biglock::codec::encode(&Script {
+        number,
+        work: closure.node_work,
+        answer_length: closure.answer_bytes,
+        padding: vec![0; closure.command_bytes].into(),
+    });
+    let begun = network.now();
+    let (result, decided) = (client.call(command.clone()).map(drop), network.now());
     let mut second = None;
     if result.is_ok() {
-        let repeat = || (client.call(command).map(drop), around.now().since(decided));
+        let repeat = || (client.call(command).map(drop), network.now().since(decided));
         second = closure.repeats.then(repeat);
-        around.pass(around.now() + closure.own_work);
+        network.site().pause(closure.own_work);
     }
     Ended {
         number,
-        time: begun..around.now(),
+        time: begun..network.now(),
         result,
         decided,
         second,
@@ -91,39 +121,27 @@ fn poll(future: &mut PoolCall<()>) -> Poll<()> {
 
 /// Returns the closures in the order in which they began, and the numbers of the commands that ran.
 pub(super) fn run(plan: &[Planned], outage: Range<Time>) -> (Vec<Ended>, BTreeSet<usize>) {
-    let ((calls, waiting), clock) = (crossbeam_channel::unbounded(), ManualClock::new());
-    let pool = ClientPool {
-        calls,
-        clients: CLIENTS,
-        queue: Arc::new(QueueState::new(clock.clock().clone())),
-    };
-    let mut workers = Vec::from_iter((0..CLIENTS as u64).map(|seed| {
-        let around = Surroundings::new(outage.clone());
-        let client = around.client(TIMEOUT, MAX_COMMAND, seed);
-        Worker::new((client, around), waiting.clone())
-    }));
+    let clients = Vec::from_iter((0..CLIENTS as u64).map(|seed| connect(seed, &outage)));
+    let networks = Vec::from_iter(clients.iter().map(|(network, _)| network.clone()));
+    let mut arrivals = VirtualNetwork::default();
+    for (number, planned) in plan.iter().copied().enumerate() {
+        arrivals.schedule(planned.queued, (number, planned));
+    }
+    let mut pool = ManualPool::new(clients, arrivals.clock());
     let (report, reports) = mpsc::channel();
     let (mut kept, mut given_up) = (Vec::new(), VecDeque::new());
-    let mut plan = plan.iter().copied().enumerate().peekable();
     loop {
-        let free = Vec::from_iter(workers.iter().map(|worker| worker.client.1.now()));
-        let worker = workers
-            .iter_mut()
-            .min_by_key(|worker| worker.client.1.now());
-        let worker = worker.unwrap();
-        let now = worker.client.1.now();
-        while let Some((number, planned)) = plan.next_if(|(_, planned)| planned.queued <= now) {
-            clock.advance(planned.queued);
+        let free = Vec::from_iter(networks.iter().map(Network::now));
+        let (now, client) = free.iter().copied().zip(0..).min().unwrap();
+        while let Some((number, planned)) = arrivals.advance(now) {
             // The calls of these clients have returned, but not yet in the time of the pool.
             let busy = free.iter().filter(|free| **free > planned.queued).count();
-            pool.queue.open.fetch_add(busy, Ordering::SeqCst);
             let report = report.clone();
-            let mut future = pool.run(move |client| {
+            let mut future = pool.with_busy_clients(busy).run(move |client| {
                 report
                     .send(run_closure(client, number, planned.closure))
                     .unwrap();
             });
-            pool.queue.open.fetch_sub(busy, Ordering::SeqCst);
             if matches!(planned.caller, Caller::Polls | Caller::GivesUp(_)) {
                 assert!(poll(&mut future).is_pending());
             }
@@ -133,20 +151,20 @@ pub(super) fn run(plan: &[Planned], outage: Range<Time>) -> (Vec<Ended>, BTreeSe
                 Caller::GivesUp(after) => given_up.push_back((planned.queued + after, future)),
             }
         }
-        clock.advance(now);
         while given_up.front().is_some_and(|(at, _)| *at <= now) {
             given_up.pop_front();
         }
-        match (worker.take_waiting(), plan.peek()) {
-            (Some(call), _) => worker.run(call, &Outside::caller()),
-            (None, Some((_, next))) => worker.client.1.pass(next.queued),
-            (None, None) => break,
+        if !pool.turn(client, &Outside::caller()) {
+            let Some(next) = plan.iter().find(|planned| planned.queued > now) else {
+                break;
+            };
+            networks[client].site().pause(next.queued.since(now));
         }
     }
     assert!(kept.iter_mut().all(|future| poll(future).is_ready()));
-    let ran = workers.iter().flat_map(|Worker { client, .. }| {
-        client.1.pass(client.1.now() + TIMEOUT);
-        client.1.ran()
+    let ran = networks.iter().flat_map(|network| {
+        network.site().pause(TIMEOUT);
+        network.site().nodes[&1].scripts.clone().into_values()
     });
     (reports.try_iter().collect(), ran.collect())
 }

@@ -1,0 +1,103 @@
+//! A network in virtual time: a clock, links with a rate and a delay, and the events that are on
+//! their way. It knows no protocol. A test defines the events, and handles each in its one thread.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use biglock::lock::{Guarded, Monitor};
+use biglock::{Clock, Outside, Time};
+
+/// One direction of a link. Datagrams cross it in their order. By default, they take no time.
+#[derive(Debug, Default)]
+pub struct Link {
+    /// The time for which each byte occupies the link.
+    pub byte_time: Duration,
+    /// The further time until a datagram arrives.
+    pub delay: Duration,
+    /// The bytes that still pass at once before `byte_time` applies, as with a token bucket.
+    pub burst: usize,
+    /// When the link has sent all that waits.
+    free: Time,
+}
+
+impl Link {
+    /// Queues a datagram of this length, and returns when it arrives.
+    pub fn carry(&mut self, now: Time, length: usize) -> Time {
+        let slow_bytes = length.saturating_sub(self.burst);
+        self.burst = self.burst.saturating_sub(length);
+        self.free = self.free.max(now) + self.byte_time * slow_bytes as u32;
+        self.free + self.delay
+    }
+
+    /// How long a further datagram would wait in the queue.
+    pub fn backlog(&self, now: Time) -> Duration {
+        self.free.since(now)
+    }
+}
+
+/// The clock, and the future events. Events of the same time keep their order.
+pub struct VirtualNetwork<Event> {
+    /// Only a monitor can move a manual clock.
+    time: Monitor<NoState>,
+    events: BTreeMap<(Time, u64), Event>,
+    scheduled: u64,
+}
+
+impl<Event> Default for VirtualNetwork<Event> {
+    fn default() -> Self {
+        VirtualNetwork {
+            time: Monitor::with_clock(NoState, Clock::manual()),
+            events: BTreeMap::new(),
+            scheduled: 0,
+        }
+    }
+}
+
+impl<Event> VirtualNetwork<Event> {
+    /// The clock for the code under test.
+    pub fn clock(&self) -> Clock {
+        self.time.clock().clone()
+    }
+
+    /// The virtual time.
+    pub fn now(&self) -> Time {
+        self.time.clock().now()
+    }
+
+    /// Lets an event happen at this time.
+    pub fn schedule(&mut self, time: Time, event: Event) {
+        self.scheduled += 1;
+        self.events.insert((time, self.scheduled), event);
+    }
+
+    /// Lets an event happen when a datagram of this length has crossed the link.
+    pub fn send(&mut self, link: &mut Link, length: usize, arrival: Event) {
+        self.schedule(link.carry(self.now(), length), arrival);
+    }
+
+    /// Moves the clock to the next event and returns it. If none is due by `until`, moves it there.
+    pub fn advance(&mut self, until: Time) -> Option<Event> {
+        let next = self.events.first_entry().filter(|it| it.key().0 <= until);
+        let time = next.as_ref().map_or(until, |it| it.key().0);
+        if time > self.time.clock().now() {
+            self.time.tick(&mut Outside::caller(), time);
+        }
+        next.map(|it| it.remove())
+    }
+}
+
+struct NoState;
+
+impl Guarded for NoState {
+    type Digest = ();
+    type Audience = ();
+    const AUDIENCES: &'static [()] = &[];
+
+    fn digest(&self) {}
+
+    fn check(&self, (): &()) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn give_up(&mut self, _: &'static str) {}
+}
