@@ -282,7 +282,15 @@ impl FragmentSender {
         } = self.contact
             && until <= now
         {
-            if answered {
+            if answered && self.handshake.is_some() {
+                // The longer handshake has waited behind other receivers, so its time begins now.
+                let until = now + self.path.timeout();
+                self.contact = Contact::Handshake {
+                    until,
+                    pause,
+                    answered,
+                };
+            } else if answered {
                 self.settle(now)
             } else {
                 self.begin_handshake(now, LAST_HANDSHAKE.min(pause * 2))

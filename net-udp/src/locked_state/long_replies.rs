@@ -92,7 +92,8 @@ impl LongReplies {
         discarded: &mut Discarded,
     ) {
         self.change(address, |client| {
-            client.ready.get_or_insert(now);
+            // A client that is due already keeps its place.
+            client.ready = Some(client.due().map_or(now, |due| due.min(now)));
             if client.sender.on_reply(now, reply) {
                 client.end(discarded);
             }

@@ -54,8 +54,8 @@ pub struct UdpConfig {
     pub max_datagram: usize,
     /// Whether the node passes many datagrams in one system call, on Linux (`UDP_SEGMENT` and
     /// `UDP_GRO`). If the system refuses such a batch, its datagrams leave singly. Turn it off if a
-    /// network driver drops batches silently: then only long messages are slow or time out.
-    /// Default: true.
+    /// network driver drops batches silently: then only long messages are slow or time out. A node
+    /// on a loopback address uses no batches. Default: true.
     pub offload: bool,
     /// The shared keys of the cluster. With them, the node accepts only authenticated datagrams,
     /// and reads the key file again every 10 seconds. All nodes and clients need them. Default:

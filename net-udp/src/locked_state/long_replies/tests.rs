@@ -3,6 +3,7 @@ use fastrand::Rng;
 
 use super::*;
 use crate::codec::SAFE_DATAGRAM;
+use crate::fragment::Packet;
 
 /// No socket is opened.
 fn address(client: usize) -> SocketAddr {
@@ -85,4 +86,30 @@ fn clients_are_served_a_few_at_a_time_in_the_order_of_their_wait() {
         }
     }
     assert_eq!(served, clients);
+}
+
+/// Otherwise a new client of a busy node would get short datagrams for a long time.
+#[test]
+fn the_longer_handshake_leaves_also_after_a_wait_behind_other_clients() {
+    for waited in [0, 10, 1000] {
+        let mut sender = FragmentSender::new(32_000, 1200, 1);
+        sender.begin(Time::ZERO, Bytes::from(vec![0; 100_000]));
+        let Some(Packet::Handshake { number, length }) = sender.poll(Time::ZERO) else {
+            panic!("a transfer begins with a handshake");
+        };
+        sender.on_reply(
+            Time::from_millis(1),
+            &Part::handshake_reply(number, length, 1 << 20),
+        );
+        let next = sender.poll(Time::from_millis(1 + waited));
+        assert!(
+            matches!(next, Some(Packet::Handshake { length: 32_000, .. })),
+            "after {waited} ms"
+        );
+        // Without a reply to it, the fragments follow.
+        assert!(matches!(
+            sender.poll(sender.due().unwrap()),
+            Some(Packet::Fragment(_))
+        ));
+    }
 }
