@@ -78,6 +78,8 @@ fn status_details() -> Vec<u8> {
     // These follow from parts of the status that are sent apart.
     let is_apart = |name: &str| name.starts_with("biglock_disk_") || name.ends_with("_blocked");
     let names = biglock::Metrics::default().all();
+    // Only a program that links the library can read this one.
+    let names = names.filter(|metric| metric.name != "biglock_commands_skipped_total");
     let names = Vec::from_iter(names.filter(|metric| !is_apart(metric.name)));
     let by_name = metrics.as_object_mut().unwrap();
     assert_eq!(by_name.len(), names.len());
