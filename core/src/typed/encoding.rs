@@ -155,19 +155,34 @@ fn misfit<C: Command>(command: &[u8]) -> Misfit {
     number.map_or(Misfit::Refused, Misfit::UnknownVariant)
 }
 
-/// Whether a value ends with a variant that has `#[serde(other)]`. Further bytes are the fields
-/// of an unknown variant. Only such an enum accepts an impossible number, and does not keep it.
+/// Whether a value ends with a variant that has `#[serde(other)]`. Further bytes are then the
+/// fields of an unknown variant. The test replaces the last four bytes with an impossible number of
+/// a variant: only a catch-all decodes to the same value as before.
 fn ends_with_catch_all<C: Command>(value: &[u8]) -> bool {
-    let Some((before, _)) = value.split_last_chunk::<4>() else {
-        return false;
+    const IMPOSSIBLE: [u8; 4] = u32::MAX.to_be_bytes();
+    let before = match value.split_last_chunk() {
+        Some((before, last)) if *last != IMPOSSIBLE => before,
+        _ => return false,
     };
-    let impossible = u32::MAX.to_be_bytes();
-    let encode_again = |bytes: &[u8]| decode::<C>(bytes).map(|value| codec::try_encode(&value));
-    let probed = catch_panic(|| encode_again(&[before, &impossible].concat()));
-    let Ok(Ok(again)) = probed else {
-        return false;
+    // Commands need not implement `Eq`, so their encodings are compared, or the errors of those.
+    let encode_again = |bytes: &[u8]| {
+        let command = decode::<C>(bytes).ok()?;
+        Some(codec::try_encode(&command).map(|encoded| count_bytes(&encoded)))
     };
-    !again.is_ok_and(|bytes| bytes.ends_with(&impossible))
+    let is_same = catch_panic(|| {
+        let replaced = encode_again(&[before, &IMPOSSIBLE].concat());
+        replaced.is_some() && replaced == encode_again(value)
+    });
+    is_same == Ok(true)
+}
+
+/// How often each byte occurs. Unlike the bytes, that does not depend on the order of a hash map.
+fn count_bytes(bytes: &[u8]) -> [usize; 256] {
+    let mut counts = [0; 256];
+    for &byte in bytes {
+        counts[usize::from(byte)] += 1;
+    }
+    counts
 }
 
 /// The command in these bytes, for a model or a log line.

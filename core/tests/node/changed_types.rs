@@ -2,6 +2,7 @@
 //! each history of the folder, each end of the former program, a state in memory or on disk, and
 //! foreign bytes in the log.
 
+mod last_fields;
 mod programs;
 
 use std::io::Read;

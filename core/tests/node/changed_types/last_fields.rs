@@ -1,0 +1,88 @@
+//! A command has bytes left over after its last field. Either the program has removed a field, or
+//! it has gone back to a version that takes a later variant for its `#[serde(other)]`.
+
+#![allow(
+    clippy::disallowed_types,
+    reason = "the commands of users have hash maps"
+)]
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::time::{Duration, SystemTime};
+
+use biglock::typed::Command;
+use serde::{Deserialize, Serialize};
+
+use super::programs::{Account, CatchAll, Data, Field};
+
+#[derive(Serialize, Deserialize)]
+struct Fields<T>(T);
+
+impl<T: Field> Command for Fields<T> {
+    type Reply = ();
+}
+
+/// A catch-all that the program never sends.
+#[derive(Serialize, Deserialize)]
+enum UnsentCatchAll {
+    Open,
+    #[serde(other, skip_serializing)]
+    Unknown,
+}
+
+/// Whether a node that has run a command with the `former` fields stops, if it starts with the
+/// fields `Later`. Otherwise it must skip that command.
+fn stops<Former: Field, Later: Field>(former: Former) -> bool {
+    let data = Data::new(false);
+    let program = data.start::<Fields<Former>>();
+    let proposal = program.node.propose_typed(&Fields(former)).unwrap();
+    proposal.wait().unwrap();
+    drop(program);
+    match data.start::<Fields<Later>>().count() {
+        Ok(count) => {
+            assert_eq!(count, 0, "the later type decodes the command");
+            false
+        }
+        Err(why) => {
+            assert!(why.contains("the command type has changed"), "{why}");
+            true
+        }
+    }
+}
+
+fn stops_without_the_field_after<Kept: Field>(kept: Kept) -> bool {
+    stops::<(Kept, u64), Kept>((kept, 7))
+}
+
+#[test]
+fn a_removed_field_stops_the_node_whatever_comes_before_it() {
+    let minute = Duration::from_secs(60);
+    #[rustfmt::skip]
+    let rows = [
+        ("a number", stops_without_the_field_after(1_u32)),
+        ("the highest number", stops_without_the_field_after(u32::MAX)),
+        ("a duration", stops_without_the_field_after(minute)),
+        ("a time", stops_without_the_field_after(SystemTime::UNIX_EPOCH + minute)),
+        ("a sorted set", stops_without_the_field_after(BTreeSet::from([1_i32, 5]))),
+        ("a hash set", stops_without_the_field_after(HashSet::<u32>::from_iter(0..1000))),
+        ("a known variant", stops_without_the_field_after(CatchAll::Open)),
+        ("the same, with an unsent catch-all", stops_without_the_field_after(UnsentCatchAll::Open)),
+    ];
+    let skipped = Vec::from_iter(rows.iter().filter(|(_, stops)| !stops));
+    assert!(skipped.is_empty(), "{skipped:#?}");
+}
+
+#[test]
+fn the_fields_of_an_unknown_variant_stop_no_node_with_a_catch_all() {
+    type Map = HashMap<u32, u32>;
+    let deposit = || Account::Deposit(1_u64);
+    let map = Map::from_iter((0..1000).map(|key| (key, key)));
+    #[rustfmt::skip]
+    let rows = [
+        ("in the place of the catch-all", stops::<_, CatchAll>(deposit())),
+        ("beyond the catch-all", stops::<_, CatchAll>((5_u32, 1_u64))),
+        ("an unsent catch-all", stops::<_, UnsentCatchAll>(deposit())),
+        ("after a hash map", stops::<_, (Map, CatchAll)>((map, deposit()))),
+    ];
+    let stopped = Vec::from_iter(rows.iter().filter(|(_, stops)| *stops));
+    assert!(stopped.is_empty(), "{stopped:#?}");
+}
