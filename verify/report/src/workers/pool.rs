@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::io::IsTerminal;
 use std::num::NonZero;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -22,7 +23,8 @@ const MAX_QUIET: Duration = Duration::from_secs(1_800);
 thread_local! {
     /// The lines of progress, if this thread runs jobs.
     static LINES: RefCell<Option<MultiProgress>> = const { RefCell::new(None) };
-    /// The line of its current job.
+    /// The line of its current job. It must be gone before the thread ends. Dropping a line joins
+    /// the thread that animates it, which hangs in a destructor of a thread-local on Windows.
     static OWN_LINE: RefCell<Option<ProgressBar>> = const { RefCell::new(None) };
 }
 
@@ -39,6 +41,14 @@ pub fn with_activity<R>(activity: &'static str, work: impl FnOnce() -> R) -> R {
     let result = work();
     show("");
     result
+}
+
+/// Makes `line` that of this thread until `job` returns or panics.
+fn with_own_line<R>(line: &ProgressBar, job: impl FnOnce() -> R) -> R {
+    OWN_LINE.set(Some(line.clone()));
+    let result = catch_unwind(AssertUnwindSafe(job));
+    OWN_LINE.set(None);
+    result.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
 /// Prints a text of the current job above the lines of progress.
@@ -136,8 +146,8 @@ fn run_jobs<R: Send>(
                 LINES.set(Some(screen.lines.clone()));
                 while let Some(at) = next(slot) {
                     let line = screen.begin(names[at]);
-                    OWN_LINE.set(Some(line.clone()));
-                    let result = job(slot, at, &|count| screen.progress(&line, count));
+                    let progress = |count| screen.progress(&line, count);
+                    let result = with_own_line(&line, || job(slot, at, &progress));
                     let text = finished(&result);
                     screen.end(at, &line, &text);
                     let _ = results.send((at, result, !text.is_empty()));
@@ -301,10 +311,26 @@ mod tests {
     }
 
     #[test]
+    fn a_thread_keeps_no_line_after_its_job() {
+        let has_line = || OWN_LINE.with_borrow(Option::is_some);
+        let finished = |_: &bool| {
+            assert!(!has_line());
+            String::new()
+        };
+        let during = spread(&["a"], 1, "steps", |_| 0, |_, _, _| has_line(), finished);
+        assert_eq!(during, [true]);
+
+        let line = ProgressBar::hidden();
+        let failing_job = AssertUnwindSafe(|| with_own_line(&line, || panic!("the job fails")));
+        assert!(catch_unwind(failing_job).is_err());
+        assert!(!has_line());
+    }
+
+    #[test]
     fn a_job_names_its_activity_while_that_lasts() {
         let screen = Screen::new(&["a"], "steps", None);
-        OWN_LINE.set(Some(screen.begin("a")));
-        let during = with_activity("compiling", || screen.reminder());
+        let job = || with_activity("compiling", || screen.reminder());
+        let during = with_own_line(&screen.begin("a"), job);
         assert!(during.ends_with("running: a (compiling)"), "{during}");
         assert!(screen.reminder().ends_with("running: a"));
     }
