@@ -40,7 +40,8 @@ const AUTHENTICATED: Row = Row {
     is_authenticated: true,
 };
 
-/// The rows whose names begin with the whole parts of a filter. All if there is no filter.
+/// The rows that a filter names, or whose names begin with its whole parts. All if there is no
+/// filter.
 pub(super) fn select(filters: &[String]) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for (operation, bytes, keys, clients) in LOADS {
@@ -64,7 +65,10 @@ pub(super) fn select(filters: &[String]) -> Result<Vec<Row>> {
 
 impl Row {
     fn matches(self, filter: &str) -> bool {
-        format!("{self}/").starts_with(&format!("{}/", filter.trim_end_matches('/')))
+        let (name, filter) = (self.to_string(), filter.trim_end_matches('/'));
+        // The name of a row without a key file does not also select the row with one.
+        let rest = name.strip_prefix(filter).filter(|rest| *rest != "/keys");
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
 
