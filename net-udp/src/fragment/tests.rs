@@ -184,7 +184,9 @@ impl World {
 }
 
 fn content(rng: &mut Rng, length: usize) -> Vec<u8> {
-    std::iter::repeat_with(|| rng.u8(..)).take(length).collect()
+    let mut content = vec![0; length];
+    rng.fill(&mut content);
+    content
 }
 
 #[test]

@@ -51,8 +51,9 @@ fn client(network: &mut LossyNetwork, nodes: &BTreeMap<u64, Server>) -> KvClient
 }
 
 fn value(seed: u64, length: usize) -> Bytes {
-    let mut rng = Rng::with_seed(seed);
-    std::iter::repeat_with(|| rng.u8(..)).take(length).collect()
+    let mut value = vec![0; length];
+    Rng::with_seed(seed).fill(&mut value);
+    value.into()
 }
 
 /// Heartbeats that wait for fragments would cause an election. So does a busy machine, which gets
