@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use biglock_raft::{Body, Entry, Message, NodeId, Payload, ProposalRefused, Raft, Term};
 use biglock_small::Error;
 
-use crate::support::{Model, NODE_THREADS};
+use crate::support::{Model, NODE_THREADS, SLEEPER};
 
 /// Whether this asks one of these nodes for its vote. If the node begins with a pre-vote, one
 /// answer to that is enough.
@@ -325,7 +325,7 @@ pub const SLEEP: Model = Model {
         let node = cluster.start_without_timer(1);
         let (duration, sleeps) = (node.settings().heartbeat / 3, Arc::new(AtomicU32::new(0)));
         let (same, counter) = (node.clone(), sleeps.clone());
-        cluster.spawn("sleeper", move || {
+        cluster.spawn(SLEEPER, move || {
             while same.sleep(duration).is_ok() {
                 counter.fetch_add(1, Relaxed);
             }

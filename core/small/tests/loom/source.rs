@@ -24,7 +24,8 @@ const OTHER_DATA: &str = "shares data outside the node's lock. Loom does not var
     of those accesses. Keep the data in `State` instead (rule 1).";
 
 const CHANNEL: &str = "uses a channel or a `Condvar` of std, which the tests cannot see.\n\
-    Keep the data in `State` instead, such as a `VecDeque` for a channel, and wait with `wait`.\n\
+    Keep the data in `State` instead, such as a `VecDeque` for a channel. To wait for it, copy\n\
+    the function `wait`, and let the copy pass the whole `State` to its condition.\n\
     The tests judge the lines that `next_line` returns.";
 
 /// The line and the name of each section that has run.

@@ -17,6 +17,8 @@ pub(crate) use self::cluster::{Cluster, NODE_THREADS, ROOM};
 pub(crate) use self::network::{Link, Network};
 pub(crate) use self::node::Node;
 pub use self::properties::View;
+pub use self::watch::POLLS;
+pub(crate) use self::watch::SLEEPER;
 
 /// A program for loom.
 pub struct Model {

@@ -16,6 +16,13 @@ use super::{Checker, Event, locked};
 /// The main thread's name in its own sections, which are no part of the model.
 pub(super) const GATE: &str = "gate";
 
+/// The thread that tests `sleep` itself. Its model ends each sleep within the race.
+pub(crate) const SLEEPER: &str = "sleeper";
+
+/// The limit of a search in which any other thread sleeps: it may sleep through the whole race.
+pub const POLLS: &str =
+    "a `sleep` ends only when the test moves the clock, or when no other thread runs";
+
 pub(super) struct Watch {
     pub(super) checker: Arc<dyn Checker>,
     pub(super) threads: Threads,
@@ -181,6 +188,9 @@ impl Observer<State> for LockWatch {
             step,
             state,
         });
+        if section == "sleep" && thread != SLEEPER {
+            watch.checker.leaves_out(POLLS);
+        }
         match (step, state) {
             (Step::Wants, _) => watch.judge(node, |it| it.wants(thread, section)),
             (Step::Entered | Step::Woke, Some(state)) => {

@@ -45,5 +45,6 @@ fn main() -> ExitCode {
         );
         return ExitCode::FAILURE;
     }
+    eprintln!("No test has run: the tests of the small Raft need `cargo verify-small`.");
     ExitCode::SUCCESS
 }

@@ -145,7 +145,7 @@ fn report(test: &Test, result: Result<(), String>, progress: &Progress) -> Optio
             trace.explain(&why)
         )),
         // The summary then names a missed goal as a limit.
-        (Body::Model(_), Ok(())) if progress.may_miss_goals() => None,
+        (Body::Model(_), Ok(())) if progress.omits_executions() => None,
         (Body::Model(model), Ok(())) => Some(format!(
             "No execution reaches {:?}, so this is not tested: {}.",
             progress.missed_goal?, model.property

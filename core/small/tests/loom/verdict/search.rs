@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use biglock_lock::Step;
 use biglock_lock::sync::{self, Operation};
 use biglock_small_loom::source::Entered;
-use biglock_small_loom::support::{Checker, Event, Model, locked};
+use biglock_small_loom::support::{Checker, Event, Model, POLLS, locked};
 use generator::{Generator, Gn};
 
 use crate::trace::Trace;
@@ -46,8 +46,6 @@ pub(crate) struct Progress {
     pub(crate) scenarios_without_room: usize,
     pub(crate) executions: usize,
     pub(crate) depth: Depth,
-    /// Whether a thread has called `sleep`.
-    polls: bool,
     goals: BTreeSet<&'static str>,
     pub(crate) missed_goal: Option<&'static str>,
     pub(crate) limits: BTreeSet<&'static str>,
@@ -119,18 +117,16 @@ impl Search {
 }
 
 impl Progress {
-    /// Whether all scenarios have run without a bound, and have reached all goals.
+    /// Whether all scenarios have run with all their interleavings, and have reached all goals.
     pub(crate) fn is_complete(&self) -> bool {
-        !self.is_shortened() && self.missed_goal.is_none()
+        !self.omits_executions() && self.missed_goal.is_none()
     }
 
-    /// Whether a correct node can miss a goal. One that polls may sleep through the whole race.
-    pub(crate) fn may_miss_goals(&self) -> bool {
-        self.is_shortened() || self.polls
-    }
-
-    fn is_shortened(&self) -> bool {
-        self.depth != Depth::Complete || self.scenarios_without_room > 0
+    /// Whether the search has left out executions, so that a correct node can miss a goal.
+    pub(crate) fn omits_executions(&self) -> bool {
+        self.depth != Depth::Complete
+            || self.scenarios_without_room > 0
+            || self.limits.contains(POLLS)
     }
 
     fn next_execution(&mut self) {
@@ -175,9 +171,7 @@ impl Checker for Search {
     }
 
     fn record(&self, thread: &'static str, event: Event<'_>) {
-        let mut progress = locked(&self.0);
-        progress.polls |= matches!(event, Event::Section { section, .. } if section == "sleep");
-        progress.trace.record(thread, event);
+        locked(&self.0).trace.record(thread, event);
     }
 }
 

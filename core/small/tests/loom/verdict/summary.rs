@@ -96,7 +96,7 @@ fn print_partial(Outcome { test, progress, .. }: &Outcome) {
     if let Some(goal) = progress.missed_goal {
         println!("    Limit: no execution has reached {goal:?}.");
     }
-    if let Some(limit) = progress.limits.first() {
+    for limit in &progress.limits {
         println!("    Limit: {limit}.");
     }
 }
