@@ -58,6 +58,7 @@
 //! before its restart; the manual has the limits of that check. For it, the node also calls the
 //! `Serialize` of each command, which should not panic.
 
+mod catch_all;
 mod encoding;
 mod handle;
 mod shape;

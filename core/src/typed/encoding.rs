@@ -7,9 +7,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
+use super::catch_all;
 use super::shape::shape_of;
 use crate::codec::{self, Malformed};
-use crate::lock::catch_panic;
 use crate::node::decoding::{Decoding, Misfit, Run, Skipped};
 use crate::{Applied, ProposeError, Undecided};
 
@@ -144,8 +144,11 @@ fn skip<C: Command>(at: Applied, command: &[u8], error: Malformed) -> Bytes {
 
 fn misfit<C: Command>(command: &[u8]) -> Misfit {
     let message = match codec::value_length::<C, MAX_CLAIM>(command) {
-        Ok(length) if ends_with_catch_all::<C>(&command[..length]) => return Misfit::Refused,
-        Ok(_) | Err(None) => return Misfit::Layout,
+        Ok(length) => {
+            let number = catch_all::number_at_end::<C>(&command[..length]);
+            return number.map_or(Misfit::Layout, Misfit::UnknownVariant);
+        }
+        Err(None) => return Misfit::Layout,
         Err(Some(message)) => message,
     };
     // serde reports an unknown variant only in the text of its error.
@@ -153,36 +156,6 @@ fn misfit<C: Command>(command: &[u8]) -> Misfit {
     let parts = rest.and_then(|rest| rest.split_once("`, expected variant index"));
     let number = parts.and_then(|(number, _)| number.parse().ok());
     number.map_or(Misfit::Refused, Misfit::UnknownVariant)
-}
-
-/// Whether a value ends with a variant that has `#[serde(other)]`. Further bytes are then the
-/// fields of an unknown variant. The test replaces the last four bytes with an impossible number of
-/// a variant: only a catch-all decodes to the same value as before.
-fn ends_with_catch_all<C: Command>(value: &[u8]) -> bool {
-    const IMPOSSIBLE: [u8; 4] = u32::MAX.to_be_bytes();
-    let before = match value.split_last_chunk() {
-        Some((before, last)) if *last != IMPOSSIBLE => before,
-        _ => return false,
-    };
-    // Commands need not implement `Eq`, so their encodings are compared, or the errors of those.
-    let encode_again = |bytes: &[u8]| {
-        let command = decode::<C>(bytes).ok()?;
-        Some(codec::try_encode(&command).map(|encoded| count_bytes(&encoded)))
-    };
-    let is_same = catch_panic(|| {
-        let replaced = encode_again(&[before, &IMPOSSIBLE].concat());
-        replaced.is_some() && replaced == encode_again(value)
-    });
-    is_same == Ok(true)
-}
-
-/// How often each byte occurs. Unlike the bytes, that does not depend on the order of a hash map.
-fn count_bytes(bytes: &[u8]) -> [usize; 256] {
-    let mut counts = [0; 256];
-    for &byte in bytes {
-        counts[usize::from(byte)] += 1;
-    }
-    counts
 }
 
 /// The command in these bytes, for a model or a log line.

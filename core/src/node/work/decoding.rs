@@ -93,7 +93,6 @@ pub(crate) enum Misfit {
     Layout,
     /// They have this number in the place of a variant.
     UnknownVariant(u32),
-    /// The type's own `Deserialize` refuses them, or takes them for its catch-all variant. Both
-    /// may mean an unknown variant.
+    /// The type's own `Deserialize` refuses them. That may mean an unknown variant, too.
     Refused,
 }

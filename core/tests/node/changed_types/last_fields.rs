@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use biglock::typed::Command;
 use serde::{Deserialize, Serialize};
 
-use super::programs::{Account, CatchAll, Data, Field};
+use super::programs::{Account, CatchAll, Data, Field, Operation};
 
 #[derive(Serialize, Deserialize)]
 struct Fields<T>(T);
@@ -27,6 +27,17 @@ enum UnsentCatchAll {
     Open,
     #[serde(other, skip_serializing)]
     Unknown,
+}
+
+/// Like a catch-all, it decodes many numbers to one value.
+#[derive(Serialize, Deserialize)]
+#[serde(from = "u32")]
+struct Percent(u32);
+
+impl From<u32> for Percent {
+    fn from(number: u32) -> Percent {
+        Percent(number.min(100))
+    }
 }
 
 /// Whether a node that has run a command with the `former` fields stops, if it starts with the
@@ -65,10 +76,18 @@ fn a_removed_field_stops_the_node_whatever_comes_before_it() {
         ("a sorted set", stops_without_the_field_after(BTreeSet::from([1_i32, 5]))),
         ("a hash set", stops_without_the_field_after(HashSet::<u32>::from_iter(0..1000))),
         ("a known variant", stops_without_the_field_after(CatchAll::Open)),
-        ("the same, with an unsent catch-all", stops_without_the_field_after(UnsentCatchAll::Open)),
+        ("a list of known variants", stops_without_the_field_after(vec![CatchAll::Open])),
+        ("a number with a limit", stops_without_the_field_after(Percent(100))),
+        ("an unsent catch-all", stops_without_the_field_after(UnsentCatchAll::Open)),
     ];
     let skipped = Vec::from_iter(rows.iter().filter(|(_, stops)| !stops));
     assert!(skipped.is_empty(), "{skipped:#?}");
+}
+
+#[test]
+fn a_removed_field_stops_the_node_if_a_catch_all_reads_it() {
+    let milliseconds = 1_800_000_000_000_u64;
+    assert!(stops::<_, CatchAll>((milliseconds, CatchAll::Open)));
 }
 
 #[test]
@@ -79,7 +98,8 @@ fn the_fields_of_an_unknown_variant_stop_no_node_with_a_catch_all() {
     #[rustfmt::skip]
     let rows = [
         ("in the place of the catch-all", stops::<_, CatchAll>(deposit())),
-        ("beyond the catch-all", stops::<_, CatchAll>((5_u32, 1_u64))),
+        ("beyond the catch-all", stops::<Operation, CatchAll>(Operation::Text(vec![1]))),
+        ("in a list", stops::<_, Vec<CatchAll>>(vec![deposit(), Account::Open])),
         ("an unsent catch-all", stops::<_, UnsentCatchAll>(deposit())),
         ("after a hash map", stops::<_, (Map, CatchAll)>((map, deposit()))),
     ];

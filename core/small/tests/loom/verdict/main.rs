@@ -45,6 +45,6 @@ fn main() -> ExitCode {
         );
         return ExitCode::FAILURE;
     }
-    eprintln!("No test has run: the tests of the small Raft need `cargo verify-small`.");
+    eprintln!("The loom tests of the small Raft have not run: they need `cargo verify-small`.");
     ExitCode::SUCCESS
 }
