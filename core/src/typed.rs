@@ -56,7 +56,9 @@
 //! **Do not change the fields of a command**: the log contains commands with the former ones. A
 //! node with a [`DiskStorage`](crate::DiskStorage) stops if it cannot decode a command that it ran
 //! before its restart; the manual has the limits of that check. For it, the node also calls the
-//! `Serialize` of each command, which should not panic.
+//! `Serialize` of each command. If a command has bytes left over, the node decodes and encodes it
+//! again with very high numbers at its end, and runs none of these values. So `Serialize` and
+//! `Deserialize` should not panic.
 
 mod catch_all;
 mod encoding;

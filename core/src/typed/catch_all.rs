@@ -16,7 +16,8 @@ pub(super) fn number_at_end<C: Command>(value: &[u8]) -> Option<u32> {
     let number = u32::from_be_bytes(*number);
     let with_number = |number: u32| decode::<C>(&[before, &number.to_be_bytes()].concat()).ok();
     let has_catch_all = catch_panic(|| {
-        // No enum has so many variants. Any other field keeps the two numbers apart.
+        // No enum has so many variants. Most other fields keep the two numbers apart; one that
+        // limits its number does not, and counts as a catch-all.
         let (caught, other) = (with_number(u32::MAX)?, with_number(u32::MAX - 1)?);
         Some(is_same(&caught, &other) && uses_all_parts_of(&with_number(number)?, &caught))
     });

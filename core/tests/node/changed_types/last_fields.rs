@@ -106,3 +106,17 @@ fn the_fields_of_an_unknown_variant_stop_no_node_with_a_catch_all() {
     let stopped = Vec::from_iter(rows.iter().filter(|(_, stops)| *stops));
     assert!(stopped.is_empty(), "{stopped:#?}");
 }
+
+/// A limit in the manual: the fields of the unknown variant are read as what follows it.
+#[test]
+fn an_unknown_variant_before_the_end_can_stop_a_node_with_a_catch_all() {
+    let (small, large) = (Account::Deposit(1_u64), Account::Deposit(1_u64 << 40));
+    assert!(stops::<_, (CatchAll, CatchAll)>((small, CatchAll::Open)));
+    assert!(stops::<_, Vec<CatchAll>>(vec![large, Account::Open]));
+}
+
+/// A limit in the manual: a small number may be that of a later variant.
+#[test]
+fn a_removed_field_can_go_unnoticed_after_a_catch_all() {
+    assert!(!stops_without_the_field_after(CatchAll::Unknown));
+}
