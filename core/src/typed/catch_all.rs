@@ -4,10 +4,17 @@
 //! are left over, just as after the removal of a field. serde does not say whether a value has a
 //! catch-all, so this module decodes the value again with other numbers at its end.
 
+use std::collections::BTreeSet;
+
 use super::encoding::{Command, decode};
 use super::shape::shape_of;
 use crate::codec;
 use crate::lock::catch_panic;
+
+/// How far the other numbers are above the one that was read. A catch-all is the last variant, so it
+/// accepts all higher numbers. They must stay small: the place may be the length of a list, and some
+/// collections allocate that much.
+const DISTANCE: u32 = 900;
 
 /// The number of the variant with which `value` ends, if the enum in that place has decoded to its
 /// catch-all. In a list of that enum, any element counts.
@@ -15,10 +22,15 @@ pub(super) fn number_at_end<C: Command>(value: &[u8]) -> Option<u32> {
     let (before, number) = value.split_last_chunk()?;
     let number = u32::from_be_bytes(*number);
     let with_number = |number: u32| decode::<C>(&[before, &number.to_be_bytes()].concat()).ok();
+    // A set would drop a number that it has already.
+    let present = BTreeSet::from_iter(before.rchunks_exact(4));
+    let is_new = |number: &u32| !present.contains(&number.to_be_bytes()[..]);
+    let mut higher = (number.checked_add(DISTANCE)?..u32::MAX).filter(is_new);
+    let (first, second) = (higher.next()?, higher.next()?);
     let has_catch_all = catch_panic(|| {
-        // No enum has so many variants. Most other fields keep the two numbers apart; one that
-        // limits its number does not, and counts as a catch-all.
-        let (caught, other) = (with_number(u32::MAX)?, with_number(u32::MAX - 1)?);
+        // Most other fields keep the two numbers apart; one that limits its number may not, and
+        // then counts as a catch-all.
+        let (caught, other) = (with_number(first)?, with_number(second)?);
         Some(is_same(&caught, &other) && uses_all_parts_of(&with_number(number)?, &caught))
     });
     (has_catch_all == Ok(Some(true))).then_some(number)

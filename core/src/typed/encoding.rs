@@ -82,7 +82,7 @@ pub fn encode<C: Command>(command: &C) -> Result<Bytes, TypedError> {
 /// [`StateMachine::apply`](crate::StateMachine::apply). It skips bytes that are no command.
 ///
 /// Call it on the thread of that method, and return its result. Then the node counts the skipped
-/// commands, and notices a [changed command type](super#the-encoding).
+/// commands, and notices a [changed command type](super#changed-types).
 ///
 /// ```
 /// use biglock::typed::{self, Command};
@@ -131,7 +131,7 @@ fn skip<C: Command>(at: Applied, command: &[u8], error: Malformed) -> Bytes {
          it, replace this node"
     );
     if let Some(node) = Run::current() {
-        let cause = misfit::<C>(command);
+        let cause = node.command_is_noted.then(|| misfit::<C>(command));
         node.report(Decoding::Skipped(Box::new(Skipped {
             type_name,
             error,

@@ -95,12 +95,17 @@ impl CommandNotes {
         self.ranges.get(at).filter(|range| range.first <= index)
     }
 
+    /// Whether the command at `index` is noted.
+    pub(super) fn has(&self, index: u64) -> bool {
+        self.range_of(index).is_some()
+    }
+
     /// Notes a command that has decoded.
     pub(super) fn add(&mut self, index: u64, shape: Shape) {
         if index <= self.last_index() {
             // A replay adds no note. A changed type may decode bytes that the former one skipped,
             // and such a note would stop the former program.
-            if self.range_of(index).is_some() {
+            if self.has(index) {
                 self.parts.extend(shape.parts);
             }
             self.continues_range = index == self.last_index();
@@ -145,11 +150,11 @@ impl CommandNotes {
     /// Checks that the node may skip this command.
     pub(super) fn check_skip(&self, index: u64, skipped: &Skipped) -> Result<(), BoxError> {
         let proves_change = |range: &Range| match skipped.cause {
-            Misfit::Layout => true,
+            Some(Misfit::Layout) => true,
             // An earlier version may skip a later variant. A number that no command had as its
             // variant is the content of another field.
-            Misfit::UnknownVariant(number) => number > range.highest_variant,
-            Misfit::Refused => false,
+            Some(Misfit::UnknownVariant(number)) => number > range.highest_variant,
+            Some(Misfit::Refused) | None => false,
         };
         if !self.range_of(index).is_some_and(proves_change) {
             return Ok(());

@@ -22,6 +22,7 @@ impl CommandWatch {
             run: Run {
                 number,
                 takes_notes,
+                command_is_noted: false,
             },
             notes,
             skipped: 0,
@@ -37,7 +38,9 @@ impl CommandWatch {
         index: u64,
         apply: impl FnOnce() -> Result<Bytes, BoxError>,
     ) -> Result<Bytes, BoxError> {
-        let (reply, decoding) = self.run.apply(apply);
+        let mut run = self.run;
+        run.command_is_noted = self.notes.as_ref().is_some_and(|notes| notes.has(index));
+        let (reply, decoding) = run.apply(apply);
         let reply = reply?;
         if let Some(Decoding::Skipped(skipped)) = &decoding
             && reply == skipped.reply

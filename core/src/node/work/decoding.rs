@@ -20,6 +20,8 @@ pub(crate) struct Run {
     pub(crate) number: u64,
     /// Whether the node needs the [`Shape`] of each command.
     pub(crate) takes_notes: bool,
+    /// Whether the current command has decoded in an earlier run.
+    pub(crate) command_is_noted: bool,
 }
 
 impl Run {
@@ -81,7 +83,8 @@ pub(crate) struct Field {
 pub(crate) struct Skipped {
     pub(crate) type_name: &'static str,
     pub(crate) error: Malformed,
-    pub(crate) cause: Misfit,
+    /// Only for a noted command, because the node may skip any other.
+    pub(crate) cause: Option<Misfit>,
     /// The reply for it. A state machine that returns another one has handled the command itself.
     pub(crate) reply: &'static [u8],
 }

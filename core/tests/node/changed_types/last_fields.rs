@@ -7,10 +7,13 @@
 )]
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::fmt;
+use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 use biglock::typed::Command;
-use serde::{Deserialize, Serialize};
+use serde::de::{SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::programs::{Account, CatchAll, Data, Field, Operation};
 
@@ -67,6 +70,7 @@ fn stops_without_the_field_after<Kept: Field>(kept: Kept) -> bool {
 #[test]
 fn a_removed_field_stops_the_node_whatever_comes_before_it() {
     let minute = Duration::from_secs(60);
+    let countdown = Vec::from_iter((0..2000_u32).rev());
     #[rustfmt::skip]
     let rows = [
         ("a number", stops_without_the_field_after(1_u32)),
@@ -75,6 +79,7 @@ fn a_removed_field_stops_the_node_whatever_comes_before_it() {
         ("a time", stops_without_the_field_after(SystemTime::UNIX_EPOCH + minute)),
         ("a sorted set", stops_without_the_field_after(BTreeSet::from([1_i32, 5]))),
         ("a hash set", stops_without_the_field_after(HashSet::<u32>::from_iter(0..1000))),
+        ("a set that ends with 0", stops::<_, HashSet<u32>>((countdown, 7))),
         ("a known variant", stops_without_the_field_after(CatchAll::Open)),
         ("a list of known variants", stops_without_the_field_after(vec![CatchAll::Open])),
         ("a number with a limit", stops_without_the_field_after(Percent(100))),
@@ -107,7 +112,7 @@ fn the_fields_of_an_unknown_variant_stop_no_node_with_a_catch_all() {
     assert!(stopped.is_empty(), "{stopped:#?}");
 }
 
-/// A limit in the manual: the fields of the unknown variant are read as what follows it.
+/// A documented limit: the fields of the unknown variant are read as what follows it.
 #[test]
 fn an_unknown_variant_before_the_end_can_stop_a_node_with_a_catch_all() {
     let (small, large) = (Account::Deposit(1_u64), Account::Deposit(1_u64 << 40));
@@ -115,8 +120,54 @@ fn an_unknown_variant_before_the_end_can_stop_a_node_with_a_catch_all() {
     assert!(stops::<_, Vec<CatchAll>>(vec![large, Account::Open]));
 }
 
-/// A limit in the manual: a small number may be that of a later variant.
+/// A documented limit: a small number may be that of a later variant.
 #[test]
 fn a_removed_field_can_go_unnoticed_after_a_catch_all() {
     assert!(!stops_without_the_field_after(CatchAll::Unknown));
+}
+
+/// The lengths that were announced to a `ReservingList`. Some collections allocate that much.
+static RESERVED: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
+
+#[derive(Default, Serialize)]
+struct ReservingList(Vec<u64>);
+
+impl<'de> Deserialize<'de> for ReservingList {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_seq(ReservingList::default())
+    }
+}
+
+impl<'de> Visitor<'de> for ReservingList {
+    type Value = Self;
+
+    fn expecting(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        to.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<Self, A::Error> {
+        RESERVED.lock().unwrap().extend(list.size_hint());
+        while let Some(element) = list.next_element()? {
+            self.0.push(element);
+        }
+        Ok(self)
+    }
+}
+
+#[test]
+fn only_a_noted_command_is_probed_and_only_with_short_lengths() {
+    let longest = || RESERVED.lock().unwrap().last().copied().unwrap();
+    let of_newer_client = Fields((ReservingList::default(), true));
+    let data = Data::new(false);
+    // The second start replays a skipped command between two noted ones.
+    for starts in 1..=2 {
+        let program = data.start::<Fields<ReservingList>>();
+        let own = biglock::codec::encode(&ReservingList::default());
+        for command in [own.clone(), biglock::codec::encode(&of_newer_client), own] {
+            program.node.propose(command).unwrap().wait().unwrap();
+        }
+        assert_eq!((program.count(), longest()), (Ok(2 * starts), 0));
+    }
+    assert!(stops_without_the_field_after(ReservingList::default()));
+    assert!(longest() < 1000, "room for {} elements", longest());
 }
