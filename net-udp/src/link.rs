@@ -46,6 +46,7 @@ pub(crate) struct Link {
     pub(crate) receive_buffer: usize,
     pub(crate) check_processes: bool,
     pub(crate) counts: LiveCounters,
+    pub(crate) patience: wiring::Patience,
     pub(crate) monitor: Arc<Monitor<TransportState>>,
 }
 

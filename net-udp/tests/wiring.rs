@@ -4,7 +4,7 @@
 mod common;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,10 +14,13 @@ use biglock::kv::{Command, KvStore};
 use biglock::raft::{Body, ChangeRefused};
 use biglock::typed::{self, Typed};
 use biglock::{
-    Applied, Bytes, Change, ChangeError, Config, DiskStorage, LocalNetwork, MemoryStorage, Message,
-    Node, NodeId, Outside, StateMachine, Storage, Term, Time, Transport,
+    Applied, Bytes, Change, ChangeError, Clock, Config, DiskStorage, LocalNetwork, MemoryStorage,
+    Message, Node, NodeId, Outside, StateMachine, Storage, Term, Time, Transport,
 };
-use biglock_udp::{Client, ClientConfig, ClientError, UdpTransport};
+use biglock_udp::internals::{Datagrams, Received, System};
+use biglock_udp::{
+    Client, ClientConfig, ClientError, UdpConfig, UdpTransport, codec, query_status,
+};
 use common::{TIMEOUT, addresses, bind};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -172,29 +175,129 @@ fn a_local_network_for_each_node_is_named() {
     warnings.expect(&[], || campaign([one_of_two(1, network.transport(1))]));
 }
 
-#[test]
-fn messages_for_another_member_are_named() {
-    let (warnings, outside) = (Warnings::begin(), &mut Outside::claim("test"));
-    let (transport, mut config) = (bind(1, 1), Config::new(1, [1, 2, 3]));
-    config.clock = biglock::Clock::manual();
-    let address = transport.local_addr();
-    let node = Node::start(config, MemoryStorage::new(), transport, ()).unwrap();
-    let message = |to| Message {
-        from: NodeId(2),
+/// When stray messages arrive, in milliseconds, and whether their cause lasts. The longest election
+/// timeout is 300 ms.
+fn stray_times() -> [(Vec<u64>, bool); 5] {
+    let heartbeats = |from: u64, to| (from..=to).step_by(30);
+    [
+        (vec![5000], false),
+        (heartbeats(0, 870).collect(), false),
+        (
+            heartbeats(0, 600)
+                .chain(heartbeats(20_000, 20_600))
+                .collect(),
+            false,
+        ),
+        (heartbeats(0, 2000).collect(), true),
+        (vec![0, 20_000, 20_300, 20_600, 20_900], true),
+    ]
+}
+
+fn message(from: u64, to: u64) -> Message {
+    Message {
+        from: NodeId(from),
         to: NodeId(to),
         term: Term(0),
         body: Body::TimeoutNow,
-    };
-    with_peer(bind(2, 1), 3, address).send(outside, &[message(3)]);
-    warnings.expect(
-        &["are for node 3: correct its address in the peers of node 2"],
-        || (),
-    );
-    // As a user's transport delivers them. Node 9 may have had this address before.
-    for to in [9, 3, 3] {
-        node.internals().receive(outside, message(to));
     }
-    warnings.expect(&["delivers messages for node 3"], || drop(node));
+}
+
+/// Node 1 of three, with a manual clock.
+fn one_of_three(transport: impl Transport + 'static) -> Node {
+    let mut config = Config::new(1, [1, 2, 3]);
+    config.clock = Clock::manual();
+    Node::start(config, MemoryStorage::new(), transport, ()).unwrap()
+}
+
+/// A plain socket, for a transport with a manual clock.
+struct Plain(UdpSocket);
+
+impl System for Plain {}
+
+impl Datagrams for Plain {
+    fn send(&self, bytes: &[u8], to: SocketAddr, _: Option<IpAddr>) -> io::Result<()> {
+        self.0.send_to(bytes, to).map(drop)
+    }
+
+    fn receive(&self, buffer: &mut [u8], _: bool) -> io::Result<Received> {
+        let (length, from) = self.0.recv_from(buffer)?;
+        Ok((length, from, None))
+    }
+
+    fn receive_now(&self, _: &mut [u8]) -> Option<Received> {
+        None
+    }
+
+    fn receive_buffer(&self) -> usize {
+        1 << 16
+    }
+}
+
+/// Sends a message to node 1 at each time. The node knows its peers at this host.
+fn send_strays(host: &str, (cluster, stray): (u64, &Message), times: &[u64]) {
+    let (sender, outside) = (common::socket(), &mut Outside::claim("test"));
+    let socket = Arc::new(Plain(common::socket()));
+    let address = socket.0.local_addr().unwrap();
+    let mut config = UdpConfig::new(NodeId(1), 1, address);
+    let peer = format!("{host}:{}", sender.local_addr().unwrap().port());
+    config.hosts = [2, 3].map(|id| (NodeId(id), peer.parse().unwrap())).into();
+    let transport = UdpTransport::over(config, socket.clone(), socket, Clock::manual()).unwrap();
+    let _node = one_of_three(transport.clone());
+    let buffer = &mut [0; codec::STATUS_DATAGRAM];
+    for &time in times {
+        transport.monitor().tick(outside, Time::from_millis(time));
+        // Node 9 may have had this address before. Its messages must hide no others.
+        for (cluster, message) in [(1, &message(2, 9)), (cluster, stray)] {
+            let datagram = codec::encode_message(buffer, cluster, message).unwrap();
+            sender.send_to(datagram, address).unwrap();
+        }
+        // The report shows that the node has handled both.
+        query_status(address, 1, TIMEOUT).unwrap();
+    }
+}
+
+#[test]
+fn stray_datagrams_are_named_if_their_cause_lasts() {
+    let warnings = Warnings::begin();
+    for (cluster, stray, text) in [
+        (
+            1,
+            message(2, 3),
+            "are for node 3: correct its address in the peers of node 2",
+        ),
+        (1, message(1, 3), "correct this node's address of node 3"),
+        (7, message(2, 1), "have the cluster number 7"),
+    ] {
+        for (times, lasts) in stray_times() {
+            send_strays("127.0.0.1", (cluster, &stray), &times);
+            warnings.expect(lasts.then_some(text).as_slice(), || ());
+        }
+        // The next lookup of a name can be ten seconds away.
+        for (end, lasts) in [(10_800, false), (11_100, true)] {
+            let times = Vec::from_iter((0..=end).step_by(300));
+            send_strays("localhost", (cluster, &stray), &times);
+            warnings.expect(lasts.then_some(text).as_slice(), || ());
+        }
+    }
+}
+
+#[test]
+fn stray_messages_of_a_users_transport_are_named_if_their_cause_lasts() {
+    let (warnings, outside) = (Warnings::begin(), &mut Outside::claim("test"));
+    for (times, lasts) in stray_times() {
+        let network = LocalNetwork::new();
+        let node = one_of_three(network.transport(1));
+        for time in times {
+            let threads = node.internals();
+            threads.monitor().tick(outside, Time::from_millis(time));
+            // Node 9 may have had this address before.
+            for to in [9, 3] {
+                threads.receive(outside, message(2, to));
+            }
+        }
+        let text = lasts.then_some("delivers messages for node 3");
+        warnings.expect(text.as_slice(), || drop(node));
+    }
 }
 
 #[derive(Default, Serialize, Deserialize)]

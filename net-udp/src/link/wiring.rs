@@ -1,14 +1,16 @@
 //! Warns about a `UdpConfig` that does not fit its node, or those of the other nodes.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use biglock::{Inbox, NodeId, Outside, Time};
+use biglock::{Inbox, NodeId, Outside, Status, Time};
 
 use super::Link;
+use crate::Keys;
 use crate::codec::{self, NO_NODE};
-use crate::peers::{canonical, usable};
+use crate::peers::{Addresses, Symptom, TIMEOUTS_UNTIL_WARNING, canonical, usable};
 
 const LOG: &str = "biglock::wiring";
 
@@ -57,10 +59,37 @@ impl Link {
     }
 }
 
-/// Warns once for each kind of mistake for which the messages of a member are dropped.
+/// How long the messages of a member must be dropped before a warning. After two nodes have swapped
+/// their addresses, the sender finds them again by itself.
+#[derive(Default)]
+pub(crate) struct Patience {
+    /// If this node has host names of its peers, the sender is likely to have them, too.
+    has_host_names: AtomicBool,
+}
+
+impl Patience {
+    pub(crate) fn adapt_to(&self, addresses: &Addresses) {
+        let has_host_names = !addresses.host_names().is_empty();
+        self.has_host_names.store(has_host_names, Relaxed);
+    }
+
+    fn duration(&self, election_timeout: Duration) -> Duration {
+        let timeouts = election_timeout.saturating_mul(TIMEOUTS_UNTIL_WARNING);
+        if self.has_host_names.load(Relaxed) {
+            // The longest time between two lookups, of a host name as of the key file.
+            timeouts.saturating_add(Keys::INTERVAL)
+        } else {
+            timeouts
+        }
+    }
+}
+
+/// Warns once for each kind of mistake for which the messages of a member keep being dropped.
 #[derive(Default)]
 pub(crate) struct DroppedMessages {
-    logged: BTreeSet<Mistake>,
+    symptoms: BTreeMap<Mistake, Symptom>,
+    /// The status of the node, which is used until the next inspection.
+    status: Option<Status>,
     next_inspection: Time,
 }
 
@@ -94,16 +123,22 @@ impl DroppedMessages {
             (true, false) => Mistake::OtherReceiver,
             _ => return,
         };
-        if self.logged.contains(&mistake) || link.now() < self.next_inspection {
+        let (symptom, now) = (self.symptoms.entry(mistake).or_default(), link.now());
+        let Some(timeout) = inbox.election_timeout().filter(|_| !symptom.is_reported) else {
             return;
+        };
+        if now >= self.next_inspection {
+            (self.status, self.next_inspection) = (None, now + INSPECTION_INTERVAL);
         }
-        self.next_inspection = link.now() + INSPECTION_INTERVAL;
+        let status = self.status.get_or_insert_with(|| inbox.status(outside));
         // Messages of a former member, or for the former user of this address, are no mistake.
-        let status = inbox.status(outside);
         let is_member = |id: &NodeId| status.members.contains(id) || status.learners.contains(id);
         let cannot_join = status.members.is_empty() && mistake == Mistake::OtherCluster;
         // A transport with the wrong id has had its warning.
         if status.id != me || !(cannot_join || [me, from, to].iter().all(is_member)) {
+            return;
+        }
+        if !symptom.occurs(now, link.patience.duration(timeout)) {
             return;
         }
         let what = match mistake {
@@ -120,7 +155,6 @@ impl DroppedMessages {
                 format!("are for {to}: correct its address in the peers of {from}")
             }
         };
-        self.logged.insert(mistake);
         tracing::warn!(
             target: LOG, node = me.0, "messages from {source} are dropped, because they {what}"
         );

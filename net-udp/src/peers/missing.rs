@@ -6,23 +6,13 @@ use std::time::Duration;
 
 use biglock::{NodeId, Time};
 
-use super::Addresses;
-
-/// A member that runs sends a message within one election timeout, and so shows its address.
-const TIMEOUTS_UNTIL_WARNING: u32 = 3;
+use super::{Addresses, Symptom, TIMEOUTS_UNTIL_WARNING};
 
 #[derive(Default)]
 pub(crate) struct MissingAddresses {
     /// The longest election timeout of the node. Without it, nothing is reported.
     pub(crate) election_timeout: Option<Duration>,
-    members: BTreeMap<NodeId, Attempts>,
-}
-
-/// A series of attempts to send to a member. A long pause begins another one.
-struct Attempts {
-    first: Time,
-    latest: Time,
-    is_reported: bool,
+    members: BTreeMap<NodeId, Symptom>,
 }
 
 impl MissingAddresses {
@@ -39,15 +29,6 @@ impl MissingAddresses {
             return false;
         };
         let patience = timeout.saturating_mul(TIMEOUTS_UNTIL_WARNING);
-        let attempts = self.members.entry(to).or_insert(Attempts {
-            first: now,
-            latest: now,
-            is_reported: false,
-        });
-        if now.since(attempts.latest) >= patience {
-            attempts.first = now;
-        }
-        attempts.latest = now;
-        now.since(attempts.first) >= patience && !std::mem::replace(&mut attempts.is_reported, true)
+        self.members.entry(to).or_default().occurs(now, patience)
     }
 }

@@ -207,6 +207,7 @@ impl UdpConfig {
             safe_datagram,
             check_processes: self.check_processes,
             counts: Default::default(),
+            patience: Default::default(),
             monitor: Arc::new(Monitor::with_clock(state, clock)),
         })
     }

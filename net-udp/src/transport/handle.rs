@@ -156,6 +156,7 @@ impl UdpTransport {
             let is_first = state.started_by.is_none();
             state.started_by.get_or_insert_with(|| self.handle.clone());
             state.missing.election_timeout = inbox.election_timeout();
+            self.link.patience.adapt_to(&state.addresses);
             (is_first, state.addresses.configured_ips())
         });
         if !is_first {
@@ -237,6 +238,7 @@ impl Transport for UdpTransport {
         link.enter(outside, "replace the members", |state| {
             state.addresses.set_members(members);
             state.schedule_host_names();
+            link.patience.adapt_to(&state.addresses);
         });
         for (id, member) in members.iter().filter(|(id, _)| *id != link.id) {
             if !member.address.is_empty() && member.address.parse::<NodeAddress>().is_err() {

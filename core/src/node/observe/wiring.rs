@@ -2,12 +2,17 @@
 //! refused, because some programs work in spite of them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
 
 use crate::node::decoding::Run;
-use crate::{Applied, NodeId, Outside};
+use crate::{Applied, NodeId, Outside, Time};
 
 pub(crate) const LOG_TARGET: &str = "biglock::wiring";
+
+/// After two nodes have swapped their addresses, a transport needs a moment to find them again.
+const TIMEOUTS_UNTIL_WARNING: u32 = 3;
 
 /// Warns if the storage of `node` was opened for another one.
 pub(crate) fn check_storage(_: &Outside, node: NodeId, owner: Option<NodeId>) {
@@ -26,6 +31,10 @@ pub(crate) fn check_storage(_: &Outside, node: NodeId, owner: Option<NodeId>) {
 #[derive(Default)]
 pub(crate) struct TransportWatch {
     has_warned: AtomicBool,
+    /// When the current series of misdelivered messages causes the warning, and when it ends
+    /// without a further message, in nanoseconds.
+    warning_due: AtomicU64,
+    series_end: AtomicU64,
 }
 
 impl TransportWatch {
@@ -40,10 +49,24 @@ impl TransportWatch {
         }
     }
 
-    /// The transport has delivered a message between two other members.
+    /// The transport has delivered a message between two other members. Warns if that continues.
     #[cold]
-    pub(crate) fn misdelivered(&self, _: &Outside, node: NodeId, (from, to): (NodeId, NodeId)) {
-        if !self.has_warned.swap(true, Relaxed) {
+    pub(crate) fn misdelivered(
+        &self,
+        _: &Outside,
+        node: NodeId,
+        (from, to): (NodeId, NodeId),
+        now: Time,
+        election_timeout: Duration,
+    ) {
+        let later = now + election_timeout.saturating_mul(TIMEOUTS_UNTIL_WARNING);
+        let (now, later) = (now.as_nanos(), later.as_nanos());
+        // Several threads may deliver, so a new series gets its deadline before it is visible.
+        if now >= self.series_end.load(SeqCst) {
+            self.warning_due.store(later, SeqCst);
+        }
+        self.series_end.fetch_max(later, SeqCst);
+        if now >= self.warning_due.load(SeqCst) && !self.has_warned.swap(true, Relaxed) {
             tracing::warn!(
                 target: LOG_TARGET,
                 node = node.0,

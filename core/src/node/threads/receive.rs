@@ -50,7 +50,7 @@ impl NodeThreads {
                         .into_iter()
                         .all(is_member)
                 {
-                    misdelivered = Some((message.from, message.to));
+                    misdelivered = Some(((message.from, message.to), now));
                 }
                 if let Senders::Unproven = senders
                     && let Some(why) = section.raft.contradiction(&message)
@@ -62,8 +62,11 @@ impl NodeThreads {
                 }
             }
         });
-        if let Some(ends) = misdelivered {
-            self.transport_watch.misdelivered(outside, self.id, ends);
+        if let Some((ends, now)) = misdelivered
+            && let Some(timeout) = self.election_timeout
+        {
+            self.transport_watch
+                .misdelivered(outside, self.id, ends, now, timeout);
         }
         (dropped.len(), dropped.last().map(|(why, _)| *why))
     }
