@@ -1,8 +1,9 @@
 //! A transport over tokio's TCP. Run it with `cargo run -p biglock --example tokio_tcp`.
 //!
 //! It needs the features `rt-multi-thread`, `sync`, `net`, `io-util` and `time` of tokio. Each
-//! message is its length in four bytes, and then its encoded value. Connections are not
-//! authenticated, so use it only in a trusted network.
+//! message is its length in four bytes, and then its encoded value. A length of zero asks the
+//! receiver for one byte, which confirms that the connection works. The peers are fixed at the
+//! start. Connections are not authenticated, so use it only in a trusted network.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +21,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The longest message, in bytes.
 const LONGEST: usize = 64 << 10;
@@ -28,13 +29,18 @@ const LONGEST: usize = 64 << 10;
 /// The most messages that wait for one node.
 const QUEUE: usize = 256;
 
-/// A connection is given up if it does not open, or does not take a message, within this time.
+/// A connection is given up if it does not open, take a message or confirm within this time. One
+/// that is in use must confirm at this interval.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The inbox, while the node runs. Each delivery has a read lock, so `stop` waits for them.
 type SharedInbox = Arc<RwLock<Option<Inbox>>>;
 
+/// A stream, and when it was opened or last confirmed.
+type Connection = (TcpStream, Instant);
+
 struct Tcp {
+    peers: BTreeMap<NodeId, SocketAddr>,
     queues: BTreeMap<NodeId, Sender<Message>>,
     inbox: SharedInbox,
     tasks: Mutex<JoinSet<()>>,
@@ -52,6 +58,7 @@ impl Tcp {
             queues.insert(id, queue);
         }
         Tcp {
+            peers: peers.clone(),
             queues,
             inbox,
             tasks: Mutex::new(tasks),
@@ -61,8 +68,24 @@ impl Tcp {
 
 impl Transport for Tcp {
     fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
+        let status = inbox.status(&mut Outside::claim("start"));
+        let members = status.members.union(&status.learners);
+        for &id in members.filter(|&&id| id != status.id) {
+            self.check_address(id, "")
+                .map_err(|why| TransportError::new(why, None))?;
+        }
         *self.inbox.write().unwrap() = Some(inbox);
         Ok(())
+    }
+
+    /// This transport reads no address from the log, so a member must be among the peers.
+    fn check_address(&self, id: NodeId, address: &str) -> Result<(), String> {
+        let cause = match self.peers.get(&id) {
+            Some(&known) if address.is_empty() || address.parse() == Ok(known) => return Ok(()),
+            Some(known) => format!("the peers have {id} at {known}, not at {address}"),
+            None => format!("the peers have no address of {id}"),
+        };
+        Err(format!("{cause}: restart each node with the right peers"))
     }
 
     /// A task that proposes calls this, too, so it must not block. The protocol repeats what a full
@@ -94,19 +117,30 @@ async fn send_all(mut waiting: Receiver<Message>, address: SocketAddr) {
     }
 }
 
-async fn send(open: Option<TcpStream>, to: SocketAddr, message: &Message) -> io::Result<TcpStream> {
-    let mut stream = match open {
-        Some(stream) => stream,
+async fn send(
+    open: Option<Connection>,
+    to: SocketAddr,
+    message: &Message,
+) -> io::Result<Connection> {
+    let (mut stream, mut confirmed) = match open {
+        Some(connection) => connection,
         None => {
             let stream = TcpStream::connect(to).await?;
             stream.set_nodelay(true)?;
-            stream
+            (stream, Instant::now())
         }
     };
     let bytes = codec::encode(message);
     let length = (bytes.len() as u32).to_be_bytes();
     stream.write_all(&[&length[..], &bytes].concat()).await?;
-    Ok(stream)
+    // A write only fills the kernel's buffer, so it succeeds during an outage. TCP then doubles its
+    // pauses, and can stay silent for minutes after the network has returned.
+    if confirmed.elapsed() >= PATIENCE {
+        stream.write_u32(0).await?;
+        stream.read_u8().await?;
+        confirmed = Instant::now();
+    }
+    Ok((stream, confirmed))
 }
 
 /// Starts a task for each connection. They end with this one.
@@ -127,6 +161,10 @@ async fn receive_all(stream: TcpStream, inbox: SharedInbox) -> Result<(), BoxErr
     let (mut stream, mut buffer) = (BufReader::new(stream), vec![0; LONGEST]);
     loop {
         let length = stream.read_u32().await? as usize;
+        if length == 0 {
+            stream.write_u8(0).await?;
+            continue;
+        }
         let bytes = buffer.get_mut(..length).ok_or("the message is too long")?;
         stream.read_exact(bytes).await?;
         let (message, inbox) = (codec::decode_within::<_, LONGEST>(bytes)?, inbox.clone());
@@ -193,4 +231,37 @@ fn the_transport_keeps_the_contract() {
 #[test]
 fn three_nodes_replicate_a_value() {
     assert_eq!(replicate("pear").unwrap().unwrap(), "pear");
+}
+
+#[test]
+fn a_member_without_an_address_is_refused() {
+    let runtime = Runtime::new().unwrap();
+    let [tcp, ..] = runtime.block_on(three_transports()).unwrap();
+    let check = |id, address: &str| tcp.check_address(NodeId(id), address);
+    let second = tcp.peers[&NodeId(2)].to_string();
+    assert_eq!((check(2, ""), check(2, &second)), (Ok(()), Ok(())));
+    assert!(check(3, &second).unwrap_err().contains("node 3 at"));
+    assert!(check(4, &second).unwrap_err().contains("no address"));
+    let error = Node::start(Config::new(1, [1, 4]), MemoryStorage::new(), tcp, ()).unwrap_err();
+    assert!(error.to_string().contains("no address of node 4"));
+}
+
+#[test]
+fn a_connection_is_kept_only_if_its_receiver_confirms() {
+    let message = Message {
+        from: NodeId(1),
+        to: NodeId(2),
+        term: biglock::Term(0),
+        body: biglock::raft::Body::TimeoutNow,
+    };
+    Runtime::new().unwrap().block_on(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (to, earlier) = (listener.local_addr().unwrap(), Instant::now() - PATIENCE);
+        let stream = TcpStream::connect(to).await.unwrap();
+        let mut sending = Box::pin(send(Some((stream, earlier)), to, &message));
+        assert!(timeout(PATIENCE / 100, &mut sending).await.is_err());
+        tokio::spawn(accept(listener, SharedInbox::default()));
+        let (_, confirmed) = timeout(PATIENCE * 30, sending).await.unwrap().unwrap();
+        assert!(confirmed > earlier);
+    });
 }
