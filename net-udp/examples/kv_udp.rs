@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 const CLUSTER: u64 = 1;
 
 /// The state: the number of votes for each name.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Votes(BTreeMap<String, u64>);
 
 /// The command: a vote for this name.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Vote(String);
 
 impl Command for Vote {
@@ -38,7 +38,7 @@ impl State for Votes {
 }
 
 /// The query: the number of votes for this name.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Count(String);
 
 impl Queryable for Votes {
@@ -96,4 +96,39 @@ fn main() -> Result<(), Box<dyn Error>> {
     // A linearizable read, which any node can answer.
     println!("result of a read: {}", client.query(Count("Ada".into()))?);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Debug;
+
+    use biglock::codec;
+    use serde::de::DeserializeOwned;
+
+    use super::*;
+
+    /// Asserts that bytes of an earlier version still decode to this value.
+    #[track_caller]
+    fn decodes<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8], value: T) {
+        let (read, written) = (
+            codec::decode_within::<T, 65536>(bytes),
+            codec::encode(&value),
+        );
+        assert_eq!(read, Ok(value), "this version writes {written:?}");
+    }
+
+    /// Logs, snapshots and running clients have these bytes, so never change them. For a new line,
+    /// write `&[]`, and copy the bytes from the message of the failure.
+    #[test]
+    fn the_types_keep_their_bytes() {
+        let ada = || String::from("Ada");
+        decodes(&[0, 0, 0, 0, 0, 0, 0, 3, 65, 100, 97], Vote(ada()));
+        decodes::<<Vote as Command>::Reply>(&[0, 0, 0, 0, 0, 0, 0, 2], 2);
+        decodes(&[0, 0, 0, 0, 0, 0, 0, 3, 65, 100, 97], Count(ada()));
+        decodes::<<Votes as Queryable>::Answer>(&[0, 0, 0, 0, 0, 0, 0, 2], 2);
+        let state = [
+            0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 3, 65, 100, 97, 0, 0, 0, 0, 0, 0, 0, 2,
+        ];
+        decodes(&state, Votes([(ada(), 2)].into()));
+    }
 }
