@@ -40,14 +40,15 @@ pub struct Config {
     /// The shortest time without a leader after which a node starts an election. Default: 150 ms.
     pub election_timeout_min: Duration,
     /// The longest time without a leader after which a node starts an election. The wider the
-    /// range, the rarer are split votes (paper, figure 16). An empty range is meant for tests.
-    /// Default: 300 ms.
+    /// range, the rarer are split votes (paper, figure 16). Twice the shortest is usual. A node
+    /// with peers warns at its start about less than 1.2 times. Default: 300 ms.
     pub election_timeout_max: Duration,
     /// Whether the followers of a silent leader campaign in the order of their ids: the first one
     /// with an up-to-date log at the shortest election timeout, the others later in the range.
     /// After a late heartbeat, all of them wait longer for a while.
-    /// Further timeouts are random, and grow up to eightfold while elections keep failing. If
-    /// false, all timeouts are random and within the range, as in the paper. Default: true.
+    /// Further timeouts are random. After a failed election their range reaches at least to twice
+    /// the shortest, and they grow up to eightfold while elections keep failing. If false, all
+    /// timeouts are random and within the range, as in the paper. Default: true.
     pub ordered_succession: bool,
     /// The time between two heartbeats of a leader. At most half of the shortest election timeout;
     /// a fifth is better, because heartbeats can be lost. Default: 30 ms.

@@ -1,6 +1,7 @@
 //! The log of a node: which lines it has, and how to see them in a failing test.
 
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use biglock::{
     Clock, Config, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside, Term, Time,
@@ -163,10 +164,34 @@ fn elections_that_keep_failing_cause_one_warning_that_names_the_setting() {
                 .tick(&mut outside, Time::from_millis(campaign * 10_000));
             let _ = node.election_turn(&mut outside, None).expect("it runs");
         });
-        let warns = |line: &&String| line.contains("raise election_timeout_min");
+        let warns = |line: &&String| {
+            line.contains("raise election_timeout_min") && line.contains("the votes split")
+        };
         lines.iter().filter(warns).count()
     });
     assert_eq!(Vec::from_iter(warnings), [0, 0, 1, 0, 0, 0]);
+}
+
+#[test]
+fn a_node_with_peers_warns_at_its_start_about_a_narrow_range_of_timeouts() {
+    let mut of_a_test = Config::new(1, [1, 2, 3]);
+    of_a_test.clock = Clock::manual();
+    for (mut config, max, warnings) in [
+        (Config::new(1, [1, 2, 3]), 150, 1),
+        (Config::new(1, [1, 2]), 179, 1),
+        (Config::joining(1), 150, 1),
+        (Config::new(1, [1, 2, 3]), 180, 0),
+        (Config::new(1, [1]), 150, 0),
+        (of_a_test, 150, 0),
+    ] {
+        config.election_timeout_max = Duration::from_millis(max);
+        let (storage, transport) = (MemoryStorage::new(), LocalNetwork::new().transport(1));
+        let mut lines = Lines::of(|| {
+            Node::assemble(config.clone(), storage, transport, (), None).expect("it starts");
+        });
+        lines.retain(|line| line.contains("raise election_timeout_max to 300ms"));
+        assert_eq!(lines.len(), warnings, "{config:?}");
+    }
 }
 
 /// The snapshot is from before the node was added, so its members do not include the node.

@@ -90,6 +90,27 @@ fn failed_elections_lengthen_the_timeout_up_to_a_limit_until_an_entry_is_committ
 }
 
 #[test]
+fn the_first_failed_election_widens_only_a_narrow_range_and_only_with_succession_in_order() {
+    let timeouts = |max, is_ordered: bool| {
+        let mut cluster = Cluster::with(3, |settings| {
+            (settings.election_timeout_max, settings.pre_vote) = (max, false);
+        });
+        cluster.with_raft(2, |raft, _| is_ordered.then(|| raft.order_succession()));
+        [(); 2].map(|()| {
+            cluster.time_out(2);
+            cluster.lose(|_| true);
+            cluster.deadline(2).since(cluster.now)
+        })
+    };
+    assert_eq!(timeouts(MIN, false), [MIN, MIN]);
+    // Each cluster has the same random numbers.
+    assert_eq!(timeouts(MIN, true), [MIN, timeouts(2 * MIN, false)[1]]);
+    for wide in [2 * MIN, 5 * MIN] {
+        assert_eq!(timeouts(wide, true), timeouts(wide, false));
+    }
+}
+
+#[test]
 fn vote_requests_leave_during_the_write_and_the_win_waits_for_it() {
     let mut cluster = ordered(3, 1);
     cluster.stuck = Some(2);

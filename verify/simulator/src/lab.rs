@@ -14,6 +14,7 @@
 //! | [`giving_way`] | when a leader steps down for a hung log, hung files or its state machine |
 //! | [`narrow_links`] | links with a rate and a queue |
 //! | [`succession`] | how soon the next leader follows, with the default settings |
+//! | [`timeout_ranges`] | elections with narrow and wide ranges of timeouts |
 //! | [`swarm`] | nodes with all features, random settings and random faults |
 //!
 //! Each test is a function of a seed. `cargo test -p biglock-verify --test lab` always runs the
@@ -43,6 +44,7 @@ mod sample;
 pub mod seeds;
 pub mod succession;
 pub mod swarm;
+pub mod timeout_ranges;
 
 use std::panic::resume_unwind;
 
@@ -183,6 +185,9 @@ macro_rules! lab_suite {
                 an_election_takes_one_sync 2,
                 elections_end_with_slow_disks 3,
                 elections_end_with_long_round_trips 3,
+            }
+            timeout_ranges {
+                every_range_elects_a_leader 1,
             }
             swarm {
                 any_faults 3,

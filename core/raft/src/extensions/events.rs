@@ -7,7 +7,7 @@
 //!
 //! | value | set by | when |
 //! |---|---|---|
-//! | `Parameters::timeout_factor` | succession | elections have failed in a row |
+//! | `Parameters::timeout_factor`, `widens_timeouts` | succession | elections have failed in a row |
 //! | `Parameters::pre_vote_held_until` | failure detector | a pre-vote begins early |
 //! | `Parameters::max_payload`, `max_command` | upgrade | all members receive long messages |
 //! | `Parameters::first_round` | lease | the node starts |

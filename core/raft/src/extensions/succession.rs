@@ -8,6 +8,8 @@
 //! - If a leader was recently silent for long and then returned, the slots begin later. So a busy
 //!   machine causes about as many needless elections as with random timeouts.
 //! - Each follower has one slot. If that fails, the timeouts are random.
+//! - A failed election widens a narrow range of timeouts, in which the same candidates would split
+//!   the votes again and again.
 //! - Elections that fail repeatedly lengthen the timeouts, until a leader commits an entry. So they
 //!   end although the disks or the network are slower than the settings assume.
 //!
@@ -161,11 +163,12 @@ impl Raft {
         self.ext.succession.failures > 1
     }
 
-    /// Records how many elections have failed in a row, and lengthens the timeouts to match.
+    /// Records how many elections have failed in a row, and adapts the timeouts.
     fn set_failures(&mut self, failures: u8) {
         let failures = failures.min(MAX_DOUBLINGS + 1);
         self.ext.succession.failures = failures;
         self.parameters.timeout_factor = 1 << failures.saturating_sub(1);
+        self.parameters.widens_timeouts = failures > 0;
     }
 
     /// After how long a campaign repeats its requests. In a slot, the voters' contact with the

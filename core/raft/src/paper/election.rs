@@ -28,7 +28,10 @@ impl Raft {
     /// interval" (5.2).
     pub(crate) fn reset_deadline(&mut self, at: StepContext) {
         let min = self.settings.election_timeout_min;
-        let max = self.settings.election_timeout_max;
+        let mut max = self.settings.election_timeout_max;
+        if self.parameters.widens_timeouts {
+            max = max.max(min.saturating_mul(2));
+        }
         let range = u64::try_from((max - min).as_nanos()).unwrap_or(u64::MAX);
         let extra = at.random % range.saturating_add(1).max(1);
         self.deadline = at.now + self.lengthened(min + Duration::from_nanos(extra));

@@ -93,6 +93,8 @@ pub struct Raft {
 pub(crate) struct Parameters {
     /// The election timeouts are this many times as long as the settings state.
     pub(crate) timeout_factor: u32,
+    /// Whether the random timeouts reach at least to twice the shortest one.
+    pub(crate) widens_timeouts: bool,
     /// Until when a pre-vote cannot be won.
     pub(crate) pre_vote_held_until: Option<Time>,
     /// The maximum size of the entries, or of the snapshot data, in one message, in bytes. One
@@ -108,6 +110,7 @@ impl Parameters {
     fn new(settings: &Settings) -> Parameters {
         Parameters {
             timeout_factor: 1,
+            widens_timeouts: false,
             pre_vote_held_until: None,
             max_payload: settings.max_payload,
             max_command: settings.max_command(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Node;
 use crate::lock::sync::spawn;
 use crate::lock::{Monitor, Observer};
-use crate::node::observe::log::log_start;
+use crate::node::observe::log::{log_narrow_timeouts, log_start};
 use crate::node::wiring::check_storage;
 use crate::node::work::command_notes::CommandNotes;
 use crate::node::work::command_watch::CommandWatch;
@@ -145,6 +145,10 @@ impl Node {
         let mut machine = Box::new(state_machine);
         let resumption = Resumption::find(&outside, &mut machine, &mut raft, &mut storage)?;
         log_start(&outside, &raft);
+        // With a manual clock, a test chooses the candidate.
+        if !config.clock.is_manual() {
+            log_narrow_timeouts(&outside, &raft);
+        }
         let mut state = NodeState::new(raft, Box::new(storage), machine, random.u64(..));
         if let Some(resumption) = resumption {
             state.resume(resumption);

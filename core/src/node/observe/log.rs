@@ -87,7 +87,8 @@ impl Events {
             let message = format!(
                 "elections keep failing, so this node lengthens its timeouts for now: if a sync \
                  and a round trip take about {timeout:?} or longer, raise election_timeout_min and \
-                 election_timeout_max on all nodes"
+                 election_timeout_max on all nodes; if the two are close, the votes split, so \
+                 raise election_timeout_max"
             );
             tracing::warn!(target: LOG_TARGET, node, term, message = %message);
         }
@@ -148,6 +149,24 @@ pub(crate) fn log_start(_: &Outside, raft: &Raft) {
         last => format!("a log up to entry {last}"),
     };
     tracing::debug!(target: LOG_TARGET, node, term, message = %format_args!("starts with {data}"));
+}
+
+/// Warns if the election timeouts of a node with peers differ by less than a fifth.
+pub(crate) fn log_narrow_timeouts(_: &Outside, raft: &Raft) {
+    let (min, max) = (
+        raft.settings().election_timeout_min,
+        raft.settings().election_timeout_max,
+    );
+    let is_alone = raft.members().ids().eq([raft.id()]);
+    if !is_alone && max - min < min / 5 {
+        let message = format!(
+            "the range of the election timeouts, {min:?} to {max:?}, is so narrow that nodes may \
+             campaign together and split the votes: raise election_timeout_max to {:?} on all \
+             nodes",
+            min.saturating_mul(2)
+        );
+        tracing::warn!(target: LOG_TARGET, node = raft.id().0, message = %message);
+    }
 }
 
 /// Logs a change of the leadership, with its number.

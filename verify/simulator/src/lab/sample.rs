@@ -20,8 +20,9 @@ const SEEDS: &[(&str, u64)] = &[
     ("swarm::goals_are_reached", 0),
     ("kv::", 0),
     ("lab_2c::", 0),
-    // A thousand clusters, which `cargo test` runs.
+    // A thousand clusters each, which `cargo test` runs.
     ("giving_way::every_combination", 0),
+    ("timeout_ranges::", 0),
 ];
 
 /// The tests of the default run, each with its fixed seeds. Most of the time goes to the swarm

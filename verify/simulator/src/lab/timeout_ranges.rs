@@ -1,0 +1,116 @@
+//! With succession in order, any range of timeouts elects a leader.
+//!
+//! All logs, links and disks are equal, so only their timeouts can separate the candidates.
+
+use std::time::Duration;
+
+use biglock::NodeId;
+
+use crate::{DiskFaults, Sim};
+
+const MILLI: Duration = Duration::from_millis(1);
+
+/// The shortest and the longest timeout, in milliseconds. The last are the defaults.
+const RANGES: [(u32, u32); 5] = [(300, 300), (500, 505), (250, 300), (150, 200), (150, 300)];
+
+/// In milliseconds. The last is longer than most of the timeouts.
+const ROUND_TRIPS: [u32; 4] = [1, 20, 100, 400];
+
+/// The number of clusters in each cell.
+const RUNS: u32 = 4;
+
+#[derive(Clone, Copy, Debug)]
+struct Cell {
+    range: (u32, u32),
+    round_trip: u32,
+    nodes: u64,
+    pre_vote: bool,
+    /// Whether a leader falls silent. Otherwise all nodes start at the same moment.
+    is_failover: bool,
+}
+
+/// Runs every cell of the table, and lists those whose mean time without a leader is too long.
+pub fn every_range_elects_a_leader(seed: u64) {
+    let (cells, mut seeds) = (Cell::all(), fastrand::Rng::with_seed(seed));
+    let judge = |cell: &Cell| {
+        let times = (0..RUNS).map(|_| cell.time_without_leader(seeds.u64(..)));
+        let mean = times.sum::<Duration>() / RUNS;
+        (mean >= cell.limit()).then(|| format!("{mean:.1?}: {cell:?}"))
+    };
+    let wrong: Vec<String> = cells.iter().filter_map(judge).collect();
+    let (count, all, list) = (wrong.len(), cells.len(), wrong.join("\n"));
+    assert!(count == 0, "{count} of {all} cells are wrong:\n{list}");
+}
+
+impl Cell {
+    fn all() -> Vec<Cell> {
+        let mut cells = Vec::new();
+        for range in RANGES {
+            for round_trip in ROUND_TRIPS {
+                for nodes in [3, 4, 5] {
+                    for pre_vote in [true, false] {
+                        cells.extend([true, false].map(|is_failover| Cell {
+                            range,
+                            round_trip,
+                            nodes,
+                            pre_vote,
+                            is_failover,
+                        }));
+                    }
+                }
+            }
+        }
+        cells
+    }
+
+    fn shortest(&self) -> Duration {
+        self.range.0 * MILLI
+    }
+
+    /// The bound of the mean. Long round trips split votes in any range.
+    fn limit(&self) -> Duration {
+        6 * self.shortest() + 40 * self.round_trip * MILLI
+    }
+
+    /// The time until a new leader has committed an entry. It gives up when the cell is wrong.
+    fn time_without_leader(&self, seed: u64) -> Duration {
+        let mut sim = self.machines(seed);
+        if self.is_failover {
+            // With this lead on a fast network, the first node wins in any range.
+            sim.start(NodeId(1));
+            sim.run_for(self.shortest() / 2);
+            sim.start_all();
+            assert!(sim.run_until(RUNS * self.limit(), |sim| sim.last_committed() > 0));
+            sim.run_for(self.shortest() / 2);
+        }
+        let delay = self.round_trip * MILLI / 2;
+        sim.network().weather.delay = delay..delay;
+        if self.is_failover {
+            // The last heartbeat reaches all followers at the same moment.
+            sim.run_for(self.shortest() / 5);
+            sim.crash(sim.leader().expect("the first leader stays"));
+        } else {
+            sim.start_all();
+        }
+        let (begin, committed) = (sim.now(), sim.last_committed());
+        sim.run_until(RUNS * self.limit(), |sim| sim.last_committed() > committed);
+        sim.now().since(begin)
+    }
+
+    fn machines(&self, seed: u64) -> Sim {
+        let disks = DiskFaults {
+            latency: MILLI..MILLI,
+            ..DiskFaults::default()
+        };
+        let mut sim = Sim::of_machines(seed, self.nodes, disks, |settings| {
+            settings.election_timeout_min = self.shortest();
+            settings.election_timeout_max = self.range.1 * MILLI;
+            settings.heartbeat = self.shortest() / 5;
+            settings.pre_vote = self.pre_vote;
+        });
+        for machine in sim.machines.values_mut() {
+            machine.features.ordered_succession = true;
+        }
+        sim
+    }
+}
