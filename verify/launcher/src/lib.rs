@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod arguments;
+mod children;
 mod lines;
 mod namespace;
 mod ports;
@@ -10,6 +11,7 @@ mod signal;
 mod tests;
 
 pub use arguments::{address_list, node_arguments};
+pub use children::{end_children, output};
 pub use lines::Lines;
 pub use namespace::Namespace;
 pub use ports::Ports;

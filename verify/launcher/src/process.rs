@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::JoinHandle;
 
+use crate::children;
 use crate::lines::{Lines, read_lines};
 use crate::signal::{Signal, send_signal};
 
@@ -21,10 +22,11 @@ pub struct Process {
 impl Process {
     /// Starts a child whose output goes where `command` says. An error names the program.
     pub fn start(command: &mut Command) -> io::Result<Process> {
-        let child = command.stdin(Stdio::piped()).spawn().map_err(|why| {
-            let program = command.get_program().display();
-            io::Error::new(why.kind(), format!("cannot start {program}: {why}"))
-        })?;
+        let child =
+            children::spawn(command.stdin(Stdio::piped()), Signal::KILL).map_err(|why| {
+                let program = command.get_program().display();
+                io::Error::new(why.kind(), format!("cannot start {program}: {why}"))
+            })?;
         Ok(Process {
             child,
             status: None,
@@ -79,14 +81,22 @@ impl Process {
 
     /// How the child ended. `None` while it runs.
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        self.status = self.child.try_wait().expect("the process is a child");
-        self.status
+        let status = self.child.try_wait().expect("the process is a child")?;
+        Some(self.record_end(status))
+    }
+
+    fn record_end(&mut self, status: ExitStatus) -> ExitStatus {
+        if self.status.replace(status).is_none() {
+            children::forget(self.id());
+        }
+        status
     }
 
     /// Closes the standard input. Waits until the child has released its sockets and its files, and
     /// until its [reader](Process::with_reader) has passed on all lines.
     pub fn wait(&mut self) -> io::Result<ExitStatus> {
-        let status = *self.status.insert(self.child.wait()?);
+        let status = self.child.wait()?;
+        self.record_end(status);
         if let Some(reader) = self.reader.take() {
             let _ = reader.join();
         }

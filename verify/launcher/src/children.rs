@@ -1,0 +1,46 @@
+//! The children of this program, so that it can end them without dropping their owners.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::signal::{Signal, send_signal};
+
+/// The id of each child, and the signal that ends it.
+static CHILDREN: Mutex<BTreeMap<u32, Signal>> = Mutex::new(BTreeMap::new());
+
+fn children() -> MutexGuard<'static, BTreeMap<u32, Signal>> {
+    CHILDREN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(crate) fn spawn(command: &mut Command, end: Signal) -> io::Result<Child> {
+    let mut children = children();
+    let child = command.spawn()?;
+    children.insert(child.id(), end);
+    Ok(child)
+}
+
+/// Call it when a wait has seen the child end: its id may soon belong to another process.
+pub(crate) fn forget(child: u32) {
+    children().remove(&child);
+}
+
+/// As [`Command::output`]. [`end_children`] sends this child SIGTERM, so that it can end its own.
+pub fn output(command: &mut Command) -> io::Result<Output> {
+    command.stdin(Stdio::null());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let child = spawn(command, Signal::TERM)?;
+    let (id, output) = (child.id(), child.wait_with_output());
+    forget(id);
+    output
+}
+
+/// Ends all children, also stopped ones, and calls `exit`. No child starts in between.
+pub fn end_children(exit: impl FnOnce()) {
+    let children = children();
+    for (&child, &signal) in children.iter() {
+        let _ = send_signal(child, signal);
+    }
+    exit();
+}
