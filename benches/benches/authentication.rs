@@ -5,6 +5,7 @@ use std::path::Path;
 
 use biglock_benches::commit::cluster::{CommitCluster, Kind, Pace};
 use biglock_benches::election::paired::PairedElections;
+use biglock_benches::election::rejected_note;
 use biglock_benches::support::load::{Load, Ticks};
 use biglock_benches::support::nodes::{Store, Wire};
 use biglock_benches::support::results::add;
@@ -25,7 +26,7 @@ fn main() {
     let turns = sample_count(1000);
     let begin = Ticks::now();
     let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let table = Table::new("", 22).numbers(["without a key", "with a key", "ratio"], 13);
+    let table = Table::new("", 22).numbers(["samples", "without a key", "with a key", "ratio"], 13);
     println!("\nAUTHENTICATION, {NODES} nodes over UDP; microseconds, medians");
     println!("{}", table.heading());
 
@@ -38,7 +39,8 @@ fn main() {
         }
     }
     print(&table, "election", &times);
-    drop(elections);
+    let rejected = elections.map(|elections| elections.finish().rejected);
+    print!("{}", rejected_note(rejected.iter().sum()));
 
     let clusters = WIRES.map(|wire| {
         let (nodes, store) = (NODES, Store::Memory);
@@ -62,6 +64,7 @@ fn main() {
 fn print(table: &Table, label: &str, [without, with]: &[Vec<u64>; 2]) {
     let turns = Turns::of_times(with, without).expect("a turn");
     let cells = [
+        turns.count.to_string(),
         micros(turns.reference),
         micros(turns.measured),
         ratio(turns.ratio()),

@@ -9,6 +9,8 @@ use biglock_benches::election::floor::MessageFloor;
 use biglock_benches::election::floor::hand_offs::HandOffFloor;
 use biglock_benches::election::floor::threads::ThreadPerNode;
 use biglock_benches::election::hops::{HOPS, measure};
+use biglock_benches::election::{MAX_REJECTED, rejected_note};
+use biglock_benches::support::disk::memory_note;
 use biglock_benches::support::load::{Load, Ticks};
 use biglock_benches::support::nodes::{Store, Wire};
 use biglock_benches::support::results::add;
@@ -36,10 +38,12 @@ fn main() {
             store,
         })
         .collect();
+    let mut rejected = 0;
     let columns: Vec<Vec<f64>> = setups
         .iter()
         .map(|&setup| {
-            let rows = measure(setup, scratch, elections);
+            let (rows, repeated) = measure(setup, scratch, elections);
+            rejected += repeated;
             let hop = |hop| {
                 let mut samples = Vec::new();
                 rows.iter().for_each(|row| add(&mut samples, row[hop]));
@@ -64,6 +68,7 @@ fn main() {
         .iter()
         .map(|column| micros(column.iter().sum::<f64>()));
     println!("{}", table.row("sum of the medians", sums));
+    print!("{}{}", rejected_note(rejected), memory_note(scratch));
     hand_offs(scratch, elections);
     print!("{}", Load::since(begin).note(&[]));
 }
@@ -90,8 +95,11 @@ fn hand_offs(scratch: &Path, elections: usize) {
             let mut with_threads = ThreadPerNode::start(Wire::Udp, nodes, pre_vote);
             let with_hand_offs = HandOffFloor::start(nodes, pre_vote);
             let mut samples = [(); 4].map(|()| Vec::new());
-            for _ in 0..elections {
+            let mut rejected = 0;
+            while samples[0].len() < elections {
                 let Ok(election) = cluster.elect() else {
+                    rejected += 1;
+                    assert!(rejected < MAX_REJECTED, "too many elections are invalid");
                     cluster = Cluster::start(setup, scratch);
                     continue;
                 };
@@ -106,6 +114,7 @@ fn hand_offs(scratch: &Path, elections: usize) {
             let cells = samples.map(|samples| micros(median(&samples)));
             let pre_vote = if pre_vote { "" } else { ", without pre-vote" };
             println!("{}", table.row(&format!("{nodes} nodes{pre_vote}"), cells));
+            print!("{}", rejected_note(rejected));
         }
     }
 }

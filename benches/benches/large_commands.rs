@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use biglock_benches::commit::large_commands::{LargeCluster, Network};
+use biglock_benches::support::disk::memory_note;
 use biglock_benches::support::load::{Load, Ticks};
 use biglock_benches::support::nodes::Store;
 use biglock_benches::support::statistics::median;
@@ -45,5 +46,5 @@ fn main() {
             println!("{}", table.row(&label, cells));
         }
     }
-    print!("{}", Load::since(begin).note(&[]));
+    print!("{}{}", memory_note(scratch), Load::since(begin).note(&[]));
 }

@@ -3,22 +3,25 @@
 //! `cargo bench --bench large_state -- --full restart` measures one part with 1 GiB.
 
 use std::path::Path;
+use std::process::ExitCode;
 
 use biglock_benches::large_state::{Extent, PARTS, measure, member::Member};
-use biglock_benches::measures;
+use biglock_benches::support::disk::memory_note;
 use biglock_benches::support::load::{Load, Ticks};
+use biglock_benches::{exit_status, measures};
 use mimalloc::MiMalloc;
 
 /// The allocator of the program `biglock`.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-fn main() {
+fn main() -> ExitCode {
     if let Some(member) = Member::from_arguments() {
-        return member.run();
+        member.run();
+        return ExitCode::SUCCESS;
     }
     if !measures() {
-        return;
+        return ExitCode::SUCCESS;
     }
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let mut extent = if arguments.iter().any(|argument| argument == "--full") {
@@ -32,7 +35,7 @@ fn main() {
             .and_then(|mib| mib.parse::<u64>().ok());
         let Some(mib) = mib.filter(|mib| (1..=64 << 10).contains(mib)) else {
             eprintln!("--mib needs the size of the state of a node in MiB, such as 500");
-            std::process::exit(2);
+            return ExitCode::from(2);
         };
         extent.state = mib << 20;
     }
@@ -44,12 +47,14 @@ fn main() {
     if PARTS.into_iter().any(selected) {
         let begin = Ticks::now();
         let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
-        measure(extent, scratch, selected);
-        print!("{}", Load::since(begin).note(&[]));
+        let failed = measure(extent, scratch, selected);
+        print!("{}{}", memory_note(scratch), Load::since(begin).note(&[]));
+        exit_status(failed)
     } else {
         eprintln!(
             "No part has a matching name. The parts are: {}.",
             PARTS.join(", ")
         );
+        ExitCode::SUCCESS
     }
 }

@@ -1,6 +1,6 @@
 //! Prints the saved results of the other targets, as ratios.
 //!
-//! Cargo runs bench targets in the order of their names, and `summary` is the last.
+//! Cargo runs bench targets in the order of their names, so `summary` follows all that save any.
 
 use std::path::Path;
 

@@ -15,11 +15,12 @@ use std::time::Duration;
 /// How long an election may take before it counts as failed because a datagram was lost.
 pub const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The same for a floor. It is not repeated, so a busy machine must not reach this.
+/// The same for a floor and for a step-down. Neither is repeated, so a busy machine must not reach
+/// this.
 const FLOOR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A busy machine causes invalid elections. More than this point to a bug.
-const MAX_REJECTED: usize = 100;
+pub const MAX_REJECTED: usize = 100;
 
 /// One election, measured from the moment at which the candidate's election deadline fires.
 #[derive(Clone, Copy, Debug)]
@@ -40,5 +41,13 @@ pub struct Rejected(pub String);
 impl fmt::Display for Rejected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
+    }
+}
+
+/// A line for the user if so many invalid elections were repeated, or an empty text for none.
+pub fn rejected_note(rejected: usize) -> String {
+    match rejected {
+        0 => String::new(),
+        _ => format!("    invalid elections, which were repeated: {rejected}\n"),
     }
 }

@@ -14,14 +14,19 @@ use std::path::Path;
 
 pub use extent::Extent;
 
+use crate::support::processes::end_children_on_signal;
+
 /// What is measured, in this order. Each can be selected by a part of its name.
 pub const PARTS: [&str; 4] = ["commit", "election", "snapshots", "restart"];
 
 /// Measures the selected parts, and prints each row of the table as soon as it is measured.
+/// Returns the number of rows whose work did not end in time.
 ///
 /// # Panics
 /// If a node does not start, or no leader is elected.
-pub fn measure(extent: Extent, scratch: &Path, selected: impl Fn(&str) -> bool) {
+pub fn measure(extent: Extent, scratch: &Path, selected: impl Fn(&str) -> bool) -> usize {
+    end_children_on_signal();
+    let mut failed = 0;
     println!(
         "\nLARGE STATE: durable nodes over UDP; {} MiB of state each in the rows about snapshots \
          and restarts\n",
@@ -31,8 +36,9 @@ pub fn measure(extent: Extent, scratch: &Path, selected: impl Fn(&str) -> bool) 
         match part {
             "commit" => latency::commit(extent, scratch),
             "election" => latency::elections(extent, scratch),
-            "snapshots" => snapshots::measure(extent, scratch),
-            _ => restart::measure(extent, scratch),
+            "snapshots" => failed += snapshots::measure(extent, scratch),
+            _ => failed += restart::measure(extent, scratch),
         }
     }
+    failed
 }

@@ -11,6 +11,8 @@ pub mod report;
 pub mod situation;
 pub mod support;
 
+use std::process::ExitCode;
+
 /// Whether this run measures.
 ///
 /// `cargo bench` does. `cargo test --benches` only checks that everything runs, and `--list` only
@@ -34,4 +36,13 @@ pub fn sample_count(wanted: usize) -> usize {
     } else {
         wanted
     }
+}
+
+/// The exit status of a target, after its tables.
+pub fn exit_status(failed_rows: usize) -> ExitCode {
+    if failed_rows == 0 {
+        return ExitCode::SUCCESS;
+    }
+    eprintln!("error: {failed_rows} of the measurements failed; the text above has the reasons");
+    ExitCode::FAILURE
 }

@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use arguments::Arguments;
 use results::Results;
+use suggestion::with_suggestion;
 
 use crate::failover::rounds::Rounds;
-use crate::failover::scenario::{Samples, Scenario};
+use crate::failover::scenario::{Samples, Scenario, Workload};
+use crate::support::disk::memory_note;
 use crate::support::load::occupy_processors;
 
 /// Measures a situation, and writes the plot and the JSON. Returns the text for the user. Data
@@ -36,8 +38,9 @@ pub fn run(
         )
     };
     fs::create_dir_all(&folder).map_err(|why| unwritable(&folder, why))?;
-    let samples = measure(arguments, &scenario, scratch, progress)?;
-    let results = Results::new(scenario, arguments.busy, samples);
+    let samples = measure(arguments, &scenario, scratch, progress);
+    let samples = samples.map_err(|why| with_suggestion(why, &scenario))?;
+    let results = Results::new(scenario, arguments.workload(), arguments.busy, samples);
     let mut text = results.table();
     for (name, file, content) in [
         ("Plot", "situation.svg", results.plot()),
@@ -47,7 +50,7 @@ pub fn run(
         fs::write(&path, content).map_err(|why| unwritable(&path, why))?;
         text += &format!("{name}: {}\n", path.display());
     }
-    Ok(text)
+    Ok(text + memory_note(scratch))
 }
 
 fn measure(
@@ -61,6 +64,10 @@ fn measure(
     let mut rounds = Rounds::start(scenario, scratch)?;
     let _load = occupy_processors(arguments.busy);
     let (seconds, failures) = arguments.extent();
+    let has_workload = arguments.workload() != Workload::LIGHT;
+    if has_workload {
+        rounds.set_workload(arguments.workload())?;
+    }
     for second in 1..=seconds {
         rounds.observe(Duration::from_secs(1))?;
         let needless = rounds.samples().needless_elections;
@@ -68,11 +75,20 @@ fn measure(
             "second {second} of {seconds} without a failure: {needless} elections"
         ));
     }
+    let of_workload = has_workload.then(|| rounds.samples().clone());
+    if has_workload && failures > 0 {
+        rounds.set_workload(Workload::LIGHT)?;
+    }
     for failure in 1..=failures {
         let outage = rounds.fail_leader()?.outage;
         show(format!(
             "failure {failure} of {failures}: outage {outage:.1?}"
         ));
     }
-    Ok(rounds.samples().clone())
+    let mut samples = rounds.samples().clone();
+    // The writes between the failures are those of another workload.
+    if let Some(before) = of_workload {
+        (samples.writes, samples.failed_writes) = (before.writes, before.failed_writes);
+    }
+    Ok(samples)
 }

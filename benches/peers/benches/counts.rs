@@ -1,6 +1,7 @@
 //! Instructions, system calls, allocations and context switches of Biglock and of raft-rs.
 
 use std::alloc::System;
+use std::process::ExitCode;
 
 use biglock_peers::counts;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
@@ -8,6 +9,6 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-fn main() {
-    counts::main(env!("CARGO_TARGET_TMPDIR").as_ref());
+fn main() -> ExitCode {
+    counts::main(env!("CARGO_TARGET_TMPDIR").as_ref())
 }

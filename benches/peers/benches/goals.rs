@@ -1,8 +1,10 @@
 //! Retired: the former name of the target `raft_rs`.
 
+use std::process::ExitCode;
+
 use biglock_peers::{retired, tables};
 
-fn main() {
+fn main() -> ExitCode {
     eprintln!("{}", retired::GOALS);
-    tables::beside_raft_rs(env!("CARGO_TARGET_TMPDIR").as_ref());
+    tables::beside_raft_rs(env!("CARGO_TARGET_TMPDIR").as_ref())
 }

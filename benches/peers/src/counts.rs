@@ -8,12 +8,14 @@ mod job;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::process::ExitCode;
 use std::thread::available_parallelism;
 
+use biglock_benches::support::processes::end_children_on_signal;
 use biglock_benches::support::table::{Table, number, ratio, shortened};
-use biglock_benches::{has_flag, sample_count};
+use biglock_benches::{exit_status, has_flag, sample_count};
 
-use self::counters::{Counter, Profile};
+use self::counters::{ABSENT, Counter, Profile};
 use self::job::{Job, Library, Workload};
 
 /// Each workload, and the number of its rounds.
@@ -31,20 +33,22 @@ const MAX_DETAILS: usize = 40;
 ///
 /// # Panics
 /// If `scratch` can't be written.
-pub fn main(scratch: &Path) {
+pub fn main(scratch: &Path) -> ExitCode {
     if let Some(job) = Job::from_arguments() {
-        return job.run(scratch);
+        job.run(scratch);
+        return ExitCode::SUCCESS;
     }
     if has_flag("--list") {
-        return;
+        return ExitCode::SUCCESS;
     }
+    end_children_on_signal();
     let table = Table::new("", 17)
         .text("", 7)
         .numbers(Counter::ALL.map(Counter::name), 16);
     let cores = available_parallelism().map_or(1, usize::from);
     println!("\nCOUNTS per operation, of all threads of all nodes; UDP, in memory; cores: {cores}");
     println!("{}", table.heading());
-    let (mut details, mut notes) = (String::new(), BTreeSet::new());
+    let (mut details, mut notes, mut failed) = (String::new(), BTreeSet::new(), 0);
     for (workload, rounds) in WORKLOADS {
         let mut lines = ["raft-rs", "Biglock", "ratio"].map(|name| vec![name.to_string()]);
         for counter in Counter::ALL {
@@ -58,13 +62,22 @@ pub fn main(scratch: &Path) {
             };
             let both = count(Library::RaftRs).and_then(|peer| Ok([peer, count(Library::Biglock)?]));
             let cells = match both {
-                Ok(profiles) => {
+                Ok([(peer, of_peer), (biglock, of_biglock)]) => {
+                    if of_peer + of_biglock > 0 {
+                        notes.insert(format!(
+                            "Invalid rounds of {workload}, {}: raft-rs {of_peer}, Biglock \
+                             {of_biglock}",
+                            counter.name()
+                        ));
+                    }
+                    let profiles = [peer, biglock];
                     details += &format!("{workload}: {}\n", counter.name());
                     details += &largest_differences(&profiles);
                     let [peer, biglock] = profiles.each_ref().map(Profile::total);
                     [number(peer, 1), number(biglock, 1), ratio(biglock / peer)]
                 }
                 Err(why) => {
+                    failed += usize::from(!why.ends_with(ABSENT));
                     notes.insert(format!("Not counted: {}, because {why}", counter.name()));
                     ["-"; 3].map(String::from)
                 }
@@ -83,6 +96,7 @@ pub fn main(scratch: &Path) {
     let path = scratch.join("counts.txt");
     fs::write(&path, details).expect("a writable target folder");
     println!("\nBy function and by system call: {}", path.display());
+    exit_status(failed)
 }
 
 /// A table of the names whose counts differ most, in either direction.

@@ -6,18 +6,20 @@ use std::time::Duration;
 use biglock_benches::election::cluster::{Cluster, Member, Setup};
 use biglock_benches::election::floor::MessageFloor;
 use biglock_benches::election::floor::hand_offs::HandOffFloor;
+use biglock_benches::election::{MAX_REJECTED, Rejected};
 use biglock_benches::support::nodes::{Store, Wire};
 use biglock_benches::support::results::add;
 use biglock_benches::support::statistics::{Turns, median};
+use biglock_benches::support::stopwatch::now;
 
 use crate::biglock::{bare_socket, small};
 use crate::raft_rs::elections::Elections;
 
-/// More invalid elections than this point to a bug.
-const MAX_REJECTED: usize = 100;
+/// No turn of a row begins after this time, so a slow disk only costs samples.
+const ROW_LIMIT: Duration = Duration::from_secs(60);
 
-/// Runs one election. Returns the time until a majority knows the leader, if it was valid.
-type Contestant<'a> = &'a mut dyn FnMut() -> Option<Duration>;
+/// Runs one election. Returns the time until a majority knows the leader, or why it was invalid.
+type Contestant<'a> = &'a mut dyn FnMut() -> Result<Duration, Rejected>;
 
 /// The median times until a majority knows the leader, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
@@ -28,52 +30,65 @@ pub struct ElectionTimes {
     pub hand_offs: f64,
     /// Biglock, with raft-rs as the reference.
     pub turns: Turns,
+    /// The invalid elections of raft-rs, and those of Biglock.
+    pub rejected: [usize; 2],
 }
 
 impl ElectionTimes {
-    /// Runs this many turns, each with a valid election of each kind.
+    /// Runs up to this many turns, each with a valid election of each kind.
+    ///
+    /// # Errors
+    /// If too many elections are invalid.
     ///
     /// # Panics
-    /// If a message of a floor is lost, or too many elections are invalid.
+    /// If a message of a floor is lost.
     pub fn measure(
         nodes: usize,
         pre_vote: bool,
         store: Store,
         elections: usize,
         scratch: &Path,
-    ) -> Self {
+    ) -> Result<Self, Rejected> {
         let setup = over_udp(nodes, pre_vote, store);
         let mut floor = MessageFloor::start(Wire::Udp, nodes, pre_vote);
         let hand_offs = HandOffFloor::start(nodes, pre_vote);
         let mut raft_rs = Elections::start(setup, scratch);
         let contestants: [Contestant<'_>; 4] = [
-            &mut || Some(floor.elect().expect("no message is lost").majority),
-            &mut || Some(hand_offs.elect().expect("no message is lost").majority),
-            &mut || raft_rs.elect(),
+            &mut || Ok(floor.elect().expect("no message is lost").majority),
+            &mut || Ok(hand_offs.elect().expect("no message is lost").majority),
+            &mut || raft_rs.elect().ok_or_else(campaigned_again),
             &mut renewed(|| Cluster::start(setup, scratch)),
         ];
-        let [floor, hand_offs, raft_rs, biglock] = in_turns(contestants, elections);
-        ElectionTimes {
+        let (times, [_, _, rejected @ ..]) = in_turns(contestants, elections, ROW_LIMIT)?;
+        let [floor, hand_offs, raft_rs, biglock] = times;
+        Ok(ElectionTimes {
             floor: median(&floor).expect("a turn"),
             hand_offs: median(&hand_offs).expect("a turn"),
             turns: Turns::of_times(&biglock, &raft_rs).expect("a turn"),
-        }
+            rejected,
+        })
     }
 }
 
 /// Elections in memory, with pre-vote: of the small node, of `Node` on a bare socket, and of `Node`
-/// on `UdpTransport`. The reference of each is raft-rs.
-pub(crate) fn layers(nodes: usize, elections: usize, scratch: &Path) -> [Turns; 3] {
+/// on `UdpTransport`. The reference of each is raft-rs. Also returns the invalid elections of
+/// raft-rs, and those of the others.
+pub(crate) fn layers(
+    nodes: usize,
+    elections: usize,
+    scratch: &Path,
+) -> Result<([Turns; 3], [usize; 2]), Rejected> {
     let setup = over_udp(nodes, true, Store::Memory);
     let mut raft_rs = Elections::start(setup, scratch);
     let contestants: [Contestant<'_>; 4] = [
-        &mut || raft_rs.elect(),
+        &mut || raft_rs.elect().ok_or_else(campaigned_again),
         &mut renewed(|| small::cluster(setup)),
         &mut renewed(|| Cluster::over(bare_socket::transports(nodes), setup, scratch)),
         &mut renewed(|| Cluster::start(setup, scratch)),
     ];
-    let [raft_rs, layers @ ..] = in_turns(contestants, elections);
-    layers.map(|times| Turns::of_times(&times, &raft_rs).expect("a turn"))
+    let ([raft_rs, layers @ ..], rejected) = in_turns(contestants, elections, ROW_LIMIT)?;
+    let turns = layers.map(|times| Turns::of_times(&times, &raft_rs).expect("a turn"));
+    Ok((turns, [rejected[0], rejected[1..].iter().sum()]))
 }
 
 fn over_udp(nodes: usize, pre_vote: bool, store: Store) -> Setup {
@@ -86,36 +101,69 @@ fn over_udp(nodes: usize, pre_vote: bool, store: Store) -> Setup {
 }
 
 /// The elections of a cluster, which a new one replaces after each invalid election.
-fn renewed<M: Member>(start: impl Fn() -> Cluster<M>) -> impl FnMut() -> Option<Duration> {
-    let (mut cluster, mut rejected) = (start(), 0);
-    move || match cluster.elect() {
-        Ok(election) => Some(election.majority),
-        Err(why) => {
-            rejected += 1;
-            assert!(rejected < MAX_REJECTED, "{why}");
-            cluster = start();
-            None
+fn renewed<M: Member>(
+    start: impl Fn() -> Cluster<M>,
+) -> impl FnMut() -> Result<Duration, Rejected> {
+    let mut cluster = start();
+    move || {
+        let election = cluster.elect().inspect_err(|_| cluster = start());
+        Ok(election?.majority)
+    }
+}
+
+fn campaigned_again() -> Rejected {
+    Rejected("raft-rs had to campaign again".into())
+}
+
+/// The times of each contestant in up to this many turns whose elections were all valid, and the
+/// number of its invalid elections. Fails if most turns are invalid, or all within `limit`.
+fn in_turns<const N: usize>(
+    contestants: [Contestant<'_>; N],
+    turns: usize,
+    limit: Duration,
+) -> Result<([Vec<u64>; N], [usize; N]), Rejected> {
+    let (mut samples, mut rejected) = ([const { Vec::new() }; N], [0; N]);
+    let mut order = Vec::from_iter(0..N);
+    let (mut random, begin) = (fastrand::Rng::with_seed(1), now());
+    loop {
+        // Each election leaves caches and scheduler in a state that affects the next one.
+        random.shuffle(&mut order);
+        let mut turn = [const { Ok(Duration::ZERO) }; N];
+        for &index in &order {
+            turn[index] = contestants[index]().inspect_err(|_| rejected[index] += 1);
+        }
+        let (is_late, valid) = (now().since(begin) >= limit, samples[0].len());
+        let are_most_invalid = rejected.iter().sum::<usize>() >= valid + MAX_REJECTED;
+        match turn.into_iter().collect::<Result<Vec<_>, _>>() {
+            Ok(times) => (0..N).for_each(|index| add(&mut samples[index], times[index])),
+            Err(why) if are_most_invalid || (is_late && valid == 0) => return Err(why),
+            Err(_) => {}
+        }
+        if is_late || samples[0].len() >= turns {
+            return Ok((samples, rejected));
         }
     }
 }
 
-/// The times of each contestant in this many turns whose elections were all valid.
-fn in_turns<const N: usize>(contestants: [Contestant<'_>; N], turns: usize) -> [Vec<u64>; N] {
-    let mut samples = [const { Vec::new() }; N];
-    let mut order = Vec::from_iter(0..N);
-    let mut random = fastrand::Rng::with_seed(1);
-    while samples[0].len() < turns {
-        // Each election leaves caches and scheduler in a state that affects the next one.
-        random.shuffle(&mut order);
-        let mut turn = [None; N];
-        for &index in &order {
-            turn[index] = contestants[index]();
-        }
-        if turn.iter().all(Option::is_some) {
-            for (samples, time) in samples.iter_mut().zip(turn.into_iter().flatten()) {
-                add(samples, time);
-            }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_ends_and_counts_its_invalid_elections() {
+        for (invalid, limit, expected) in [
+            (3, Duration::MAX, Some(([5, 5], [0, 3]))),
+            (0, Duration::ZERO, Some(([1, 1], [0, 0]))),
+            (1, Duration::ZERO, None),
+            (usize::MAX, Duration::MAX, None),
+        ] {
+            let mut failures = (0..invalid).map(|_| Err(campaigned_again()));
+            let contestants: [Contestant<'_>; 2] = [&mut || Ok(Duration::ZERO), &mut || {
+                failures.next().unwrap_or(Ok(Duration::ZERO))
+            }];
+            let row = in_turns(contestants, 5, limit).ok();
+            let counts = row.map(|(times, rejected)| (times.map(|times| times.len()), rejected));
+            assert_eq!(counts, expected);
         }
     }
-    samples
 }

@@ -1,14 +1,17 @@
 //! The tables that compare the times of Biglock with those of other libraries.
 
 use std::path::Path;
+use std::process::ExitCode;
 use std::thread::available_parallelism;
 
+use biglock_benches::election::Rejected;
+use biglock_benches::support::disk::memory_note;
 use biglock_benches::support::load::{Load, Ticks, occupy_processors};
 use biglock_benches::support::nodes::Store;
 use biglock_benches::support::plausibility::{Bound, no_ratio};
 use biglock_benches::support::statistics::Turns;
 use biglock_benches::support::table::{Table, micros, number, ratio};
-use biglock_benches::{has_flag, sample_count};
+use biglock_benches::{exit_status, has_flag, sample_count};
 
 use crate::comparison::{Comparison, Start};
 use crate::election_times::{ElectionTimes, layers};
@@ -34,9 +37,9 @@ const UDP: (&str, Start, Start) = (
 );
 
 /// Measures and prints the table of the target `elections`.
-pub fn elections_and_floors(scratch: &Path) {
+pub fn elections_and_floors(scratch: &Path) -> ExitCode {
     if has_flag("--list") {
-        return;
+        return ExitCode::SUCCESS;
     }
     let (begin, count) = (Ticks::now(), sample_count(ELECTIONS));
     let table = Table::new("", 18)
@@ -44,10 +47,15 @@ pub fn elections_and_floors(scratch: &Path) {
         .numbers(["Biglock/raft-rs", "Biglock/floor"], 16);
     println!("\nELECTIONS over UDP, in memory, {}", end_and_unit(count));
     println!("{}", table.heading());
-    let mut measured = Vec::new();
+    let (mut measured, mut failed) = (Vec::new(), 0);
+    let label =
+        |nodes, pre_vote| format!("{nodes} nodes{}", if pre_vote { ", pre-vote" } else { "" });
     for pre_vote in [false, true] {
         for nodes in [3, 5, 7] {
             let times = ElectionTimes::measure(nodes, pre_vote, Store::Memory, count, scratch);
+            let Some(times) = or_note(times, &table, &label(nodes, pre_vote), &mut failed) else {
+                continue;
+            };
             let bound = Bound {
                 nodes,
                 pre_vote,
@@ -65,15 +73,39 @@ pub fn elections_and_floors(scratch: &Path) {
         let doubt = bound.doubt(&bounds);
         let over_floor = doubt.is_none().then_some(biglock / times.floor);
         let ratios = [ratio(biglock / raft_rs), ratio(over_floor)];
-        let suffix = if bound.pre_vote { ", pre-vote" } else { "" };
-        let label = format!("{} nodes{suffix}", bound.nodes);
+        let label = label(bound.nodes, bound.pre_vote);
         println!("{}", table.row(&label, medians.iter().chain(&ratios)));
+        note_lost_samples(&times.turns, times.rejected);
         if let Some(doubt) = doubt {
             println!("{}", no_ratio(doubt));
         }
     }
     let rows = Vec::from_iter(measured.iter().map(|(_, times)| times.turns));
     print!("{}", Load::since(begin).note(&rows));
+    exit_status(failed)
+}
+
+/// The figures of a row. If it has failed, prints why, and counts it.
+fn or_note<T>(
+    row: Result<T, Rejected>,
+    table: &Table,
+    label: &str,
+    failed: &mut usize,
+) -> Option<T> {
+    if let Err(why) = &row {
+        println!("{}", table.note(label, &format!("not measured: {why}")));
+        *failed += 1;
+    }
+    row.ok()
+}
+
+/// Prints a line below a row that has invalid elections, or fewer samples than its title says.
+fn note_lost_samples(&Turns { count, .. }: &Turns, [raft_rs, biglock]: [usize; 2]) {
+    if raft_rs + biglock > 0 || count < sample_count(ELECTIONS) {
+        println!(
+            "    samples: {count} each; invalid elections: raft-rs {raft_rs}, Biglock {biglock}"
+        );
+    }
 }
 
 fn end_and_unit(elections: usize) -> String {
@@ -81,22 +113,24 @@ fn end_and_unit(elections: usize) -> String {
 }
 
 /// Measures and prints the tables of the target `raft_rs`.
-pub fn beside_raft_rs(scratch: &Path) {
+pub fn beside_raft_rs(scratch: &Path) -> ExitCode {
     if has_flag("--list") {
-        return;
+        return ExitCode::SUCCESS;
     }
-    let begin = Ticks::now();
+    let (begin, mut failed) = (Ticks::now(), 0);
     let table = Table::new("", 31).numbers(["raft-rs", "Biglock", "ratio", "paired"], 8);
-    let mut rows = elections(&table, scratch);
-    rows.extend(split(scratch));
+    let mut rows = elections(&table, scratch, &mut failed);
+    print!("{}", memory_note(scratch));
+    rows.extend(split(scratch, &mut failed));
     rows.extend(commits(&table, 0));
     rows.extend(many_in_flight(&table));
     // These turns disagree by design, so they do not count for the note.
     commits(&table, available_parallelism().map_or(1, usize::from));
     print!("{}", Load::since(begin).note(&rows));
+    exit_status(failed)
 }
 
-fn elections(table: &Table, scratch: &Path) -> Vec<Turns> {
+fn elections(table: &Table, scratch: &Path, failed: &mut usize) -> Vec<Turns> {
     let (count, mut rows) = (sample_count(ELECTIONS), Vec::new());
     println!("ELECTIONS over UDP, {}", end_and_unit(count));
     println!("{}", table.heading());
@@ -107,14 +141,20 @@ fn elections(table: &Table, scratch: &Path) -> Vec<Turns> {
         (Store::Memory, false, "in memory, no pre-vote"),
     ] {
         for nodes in [3, 5, 7] {
-            let turns = ElectionTimes::measure(nodes, pre_vote, store, count, scratch).turns;
+            let label = format!("{nodes} nodes, {name}");
+            let times = ElectionTimes::measure(nodes, pre_vote, store, count, scratch);
+            let Some(times) = or_note(times, table, &label, failed) else {
+                continue;
+            };
+            let turns = times.turns;
             let cells = [
                 micros(turns.reference),
                 micros(turns.measured),
                 ratio(turns.ratio()),
                 ratio(turns.median_ratio),
             ];
-            println!("{}", table.row(&format!("{nodes} nodes, {name}"), cells));
+            println!("{}", table.row(&label, cells));
+            note_lost_samples(&turns, times.rejected);
             rows.push(turns);
         }
     }
@@ -122,7 +162,7 @@ fn elections(table: &Table, scratch: &Path) -> Vec<Turns> {
 }
 
 /// Splits the difference to raft-rs with two contestants in between.
-fn split(scratch: &Path) -> Vec<Turns> {
+fn split(scratch: &Path, failed: &mut usize) -> Vec<Turns> {
     let (count, mut rows) = (sample_count(ELECTIONS), Vec::new());
     let table = Table::new("", 7)
         .numbers(["raft-rs", "small node", "bare socket", "Node"], 11)
@@ -131,12 +171,16 @@ fn split(scratch: &Path) -> Vec<Turns> {
     println!("\nELECTIONS in memory as above, and their differences; microseconds");
     println!("{}", table.heading());
     for nodes in [3, 5, 7] {
-        let turns = layers(nodes, count, scratch);
+        let (label, row) = (format!("{nodes} nodes"), layers(nodes, count, scratch));
+        let Some((turns, rejected)) = or_note(row, &table, &label, failed) else {
+            continue;
+        };
         let [small, bare, node] = turns.map(|turns| turns.measured);
         let times = [turns[0].reference, small, bare, node];
         let parts = times.windows(2).map(|pair| pair[1] - pair[0]);
         let cells = times.into_iter().chain(parts).map(micros);
-        println!("{}", table.row(&format!("{nodes} nodes"), cells));
+        println!("{}", table.row(&label, cells));
+        note_lost_samples(&turns[0], rejected);
         rows.extend(turns);
     }
     println!("  small - raft-rs: protocol, encoding, lock and threads together.");

@@ -59,7 +59,10 @@ fn after_a_cut(state: &Bytes, work: impl FnOnce(&Node)) -> Duration {
     network.mend(late as u64 + 1);
     let begin = now();
     // Reads fail until the next message of the leader arrives.
-    while nodes[late].read_barrier().is_err() {}
+    while nodes[late].read_barrier().is_err() {
+        let limit = Duration::from_secs(300);
+        assert!(now().since(begin) < limit, "no read succeeds in {limit:?}");
+    }
     now().since(begin)
 }
 

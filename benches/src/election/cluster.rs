@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::election::progress::{Progress, ProgressObserver};
 use crate::election::step_trace::Trace;
-use crate::election::{Election, ROUND_TIMEOUT, Rejected};
+use crate::election::{Election, FLOOR_TIMEOUT, ROUND_TIMEOUT, Rejected};
 use crate::support::nodes::{Store, Wire, config, start, store, transports};
 use crate::support::stopwatch::{Moment, SILENCE, now, pause};
 
@@ -280,7 +280,10 @@ impl<M: Member> Cluster<M> {
     /// Lets time pass until one of the leader's own threads has stepped down.
     fn end_leadership(&mut self, leader: usize) {
         let leads = |raft: &Raft, _| raft.role().leading().is_some();
+        let begin = now();
         while self.read(leader, leads) {
+            let is_late = now().since(begin) > FLOOR_TIMEOUT;
+            assert!(!is_late, "the leader does not step down");
             self.pass(leader, longest());
             let passed = now();
             // On a busy machine, a reply can arrive only now. Then the leader stays, and more time

@@ -25,11 +25,12 @@ pub const HOPS: [&str; 11] = [
     "wire: announcement -> a majority knows: (b)",
 ];
 
-/// Runs elections without pre-vote. Returns the times of the hops, one row per election.
+/// Runs elections without pre-vote. Returns the times of the hops, one row per election, and the
+/// number of elections that were repeated.
 ///
 /// # Panics
 /// If too many elections are invalid or have no such path.
-pub fn measure(setup: Setup, scratch: &Path, elections: usize) -> Vec<Vec<Duration>> {
+pub fn measure(setup: Setup, scratch: &Path, elections: usize) -> (Vec<Vec<Duration>>, usize) {
     assert!(!setup.pre_vote, "the path has one round");
     let trace = Trace::default();
     let mut cluster = Cluster::traced(setup, scratch, &trace);
@@ -38,8 +39,9 @@ pub fn measure(setup: Setup, scratch: &Path, elections: usize) -> Vec<Vec<Durati
     let mut attempts = 0;
     while rows.len() < elections {
         assert!(
-            attempts < 2 * elections + MAX_REJECTED,
-            "found the path of only {} of {attempts} elections: was a critical section renamed?",
+            attempts < 2 * rows.len() + MAX_REJECTED,
+            "found the path of only {} of {attempts} elections: is the disk too slow, or was a \
+             critical section renamed?",
             rows.len()
         );
         attempts += 1;
@@ -53,7 +55,7 @@ pub fn measure(setup: Setup, scratch: &Path, elections: usize) -> Vec<Vec<Durati
             Err(_) => cluster = Cluster::traced(setup, scratch, &trace),
         }
     }
-    rows
+    (rows, attempts - elections)
 }
 
 fn gaps(mut from: Moment, moments: &[Moment]) -> Vec<Duration> {

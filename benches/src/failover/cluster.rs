@@ -8,8 +8,8 @@ use super::history::{Election, Leader};
 pub(super) type Write = Box<dyn FnMut() -> bool + Send>;
 
 pub(super) trait Cluster {
-    /// Creates a client.
-    fn client(&self) -> Result<Write, String>;
+    /// Creates a client that writes values of this length.
+    fn client(&self, bytes: usize) -> Result<Write, String>;
 
     /// The leader that all nodes follow, if there is one. After a failure it is a successor, and
     /// the failed node does not count. Waits at most one heartbeat interval.

@@ -148,7 +148,10 @@ impl Etcd {
 }
 
 impl Cluster for Etcd {
-    fn client(&self) -> Result<Write, String> {
+    fn client(&self, bytes: usize) -> Result<Write, String> {
+        if bytes != "value".len() {
+            return Err("the client of etcd writes only one value".into());
+        }
         let (http, servers, follower) = (
             self.http.clone(),
             self.servers.clone(),

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use biglock::NodeId;
 use biglock::raft::Change;
+use biglock::{Bytes, NodeId};
 use biglock_launcher::{Ports, Process, address_list, node_arguments};
 use biglock_udp::{Client, ClientConfig, KvClient};
 use tempfile::TempDir;
@@ -121,9 +121,10 @@ impl Nodes {
 }
 
 impl Cluster for Nodes {
-    fn client(&self) -> Result<Write, String> {
+    fn client(&self, bytes: usize) -> Result<Write, String> {
         let mut client = KvClient::connect(self.client_config()).map_err(|why| why.to_string())?;
-        Ok(Box::new(move || client.put("key", "value").is_ok()))
+        let value = Bytes::from(vec![0; bytes]);
+        Ok(Box::new(move || client.put("key", value.clone()).is_ok()))
     }
 
     fn leader(&mut self, failed: Option<Leader>) -> Result<Option<Leader>, String> {
@@ -180,6 +181,6 @@ fn program_command(program: &Path, description: &Description) -> Command {
         .args(node_arguments(id, listen, &peers, &description.folder))
         .args(["--events", "--exit-with-stdin"])
         .arg(format!("--cluster={}", description.cluster))
-        .args(description.scenario.timeouts.flags());
+        .args(description.scenario.flags());
     command
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::net::sockopt::set_socket_recv_buffer_size;
 
 use super::scenario::Network;
 use crate::support::processes::spawn;
@@ -22,6 +23,13 @@ use crate::support::stopwatch::{Moment, now};
 
 /// The proxy of a client is closed if it is idle for this time and a few round trips.
 const IDLE: Duration = Duration::from_secs(2);
+
+/// What an Ethernet frame carries over UDP. The relay drops longer datagrams, so nodes and clients
+/// use the same ones as between machines, and not the long ones of loopback.
+const MAX_DATAGRAM: usize = 1472;
+
+/// That of a node, so that a proxy loses no burst that its node would receive.
+const RECEIVE_BUFFER: usize = 4 << 20;
 
 /// The addresses of a node.
 #[derive(Clone, Copy, Debug)]
@@ -174,7 +182,8 @@ impl Proxies {
     fn receive(&mut self, to: SocketAddr) {
         let socket = self.proxies[&to].socket.clone();
         while let Ok((length, source)) = socket.recv_from(&mut self.buffer) {
-            if fastrand::f64() >= self.network.loss
+            if length <= MAX_DATAGRAM
+                && fastrand::f64() >= self.network.loss
                 && let Some(from) = self.proxy_of(source)
             {
                 let jitter = self.network.jitter.mul_f64(fastrand::f64());
@@ -212,6 +221,7 @@ impl Proxy {
     fn bind(address: SocketAddr) -> Option<Proxy> {
         let socket = UdpSocket::bind(address).ok()?;
         socket.set_nonblocking(true).ok()?;
+        let _ = set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER);
         Some(Proxy {
             socket: Rc::new(socket),
             used: now(),

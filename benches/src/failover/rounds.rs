@@ -1,5 +1,6 @@
 //! Lets the leader of a cluster fail again and again, and measures each failover.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,9 +11,10 @@ use super::cluster::Cluster;
 use super::etcd::Etcd;
 use super::history::Leader;
 use super::nodes::Nodes;
-use super::scenario::{Failure, Samples, Scenario, System};
-use super::writer::{Acknowledged, Writer};
-use crate::support::processes::check_signals;
+use super::scenario::{Failure, Samples, Scenario, System, Workload};
+use super::writer::{Acknowledged, Writers};
+use crate::support::pauses::Pauses;
+use crate::support::processes::{check_signals, end_children_on_signal};
 use crate::support::results::{add, nanos};
 use crate::support::stopwatch::{Moment, now, pause};
 
@@ -27,7 +29,11 @@ const AFTER: (u32, usize) = (1, 3);
 /// How often in a row the leader may change before the benchmark lets it fail.
 const MAX_ATTEMPTS: usize = 20;
 
-const REMEDY: &str = "raise the election timeouts, or lower the loss or the load";
+/// New clients write for so many round trips before their writes count: windows must grow.
+const WARM_UP: u32 = 20;
+
+/// The end of each error that other timeouts may prevent.
+pub(crate) const REMEDY: &str = "raise the election timeouts, or lower the loss or the load";
 
 /// One failover.
 #[derive(Clone, Copy, Debug)]
@@ -41,14 +47,15 @@ pub struct Round {
 /// A running cluster with a client that writes.
 pub struct Rounds {
     scenario: Scenario,
-    /// It is dropped first, while the cluster still replies.
-    writer: Writer,
+    /// They are dropped first, while the cluster still replies.
+    writers: Writers,
     cluster: Box<dyn Cluster>,
     /// The latest term with a leader, and the latest acknowledged write.
     term: u64,
     written: Moment,
     /// The time until which `samples.healthy` is counted.
     counted: Moment,
+    pauses: Pauses,
     samples: Samples,
 }
 
@@ -60,6 +67,7 @@ impl Rounds {
     /// acknowledges no write.
     pub fn start(scenario: &Scenario, scratch: &Path) -> Result<Rounds, String> {
         check_signals()?;
+        end_children_on_signal();
         let folder = TempDir::new_in(scratch).map_err(|why| format!("no data folder: {why}"))?;
         let mut cluster: Box<dyn Cluster> = match &scenario.system {
             System::Etcd(program) => Box::new(Etcd::start(program, scenario, folder)?),
@@ -68,21 +76,45 @@ impl Rounds {
         let first = await_leader(&mut *cluster, scenario, None)?;
         let mut rounds = Rounds {
             scenario: scenario.clone(),
-            writer: Writer::start(cluster.client()?),
+            writers: Writers::start(vec![cluster.client(Workload::LIGHT.bytes)?]),
             cluster,
             term: first.term,
             written: now(),
             counted: now(),
+            pauses: Pauses::watch(),
             samples: Samples::default(),
         };
         // The first write also opens a session.
-        rounds.counted = rounds.next_write()?.at;
+        rounds.counted = rounds.next_write()?.0.at;
         Ok(rounds)
     }
 
     /// What was measured so far.
     pub fn samples(&self) -> &Samples {
         &self.samples
+    }
+
+    /// Replaces the clients, and waits until they have warmed up.
+    ///
+    /// # Errors
+    /// If a client does not start, or the cluster acknowledges none of its writes.
+    pub fn set_workload(&mut self, workload: Workload) -> Result<(), String> {
+        let clients = (0..workload.writers).map(|_| self.cluster.client(workload.bytes));
+        self.writers = Writers::start(clients.collect::<Result<_, _>>()?);
+        let (begin, limit) = (now(), self.scenario.wait_limit());
+        let mut waiting = BTreeSet::from_iter(0..workload.writers);
+        while !waiting.is_empty() {
+            if now().since(begin) > limit {
+                return Err(format!("a client wrote nothing in {limit:.0?}: {REMEDY}"));
+            }
+            waiting.remove(&self.next_write()?.0.writer);
+        }
+        pause(self.scenario.network.round_trip * WARM_UP);
+        let warm = now();
+        while self.written < warm {
+            self.next_write()?;
+        }
+        Ok(())
     }
 
     /// Leaves the cluster alone for this time, and counts its needless elections.
@@ -126,6 +158,7 @@ impl Rounds {
             Failure::Removed => self.cluster.set_member(leader.node, true)?,
         }
         add(&mut self.samples.outages, outage);
+        self.samples.stall = self.pauses.longest();
         let election = self.cluster.election(leader).map(|election| {
             let took = election.known.since(failed);
             add(&mut self.samples.elections, took);
@@ -159,6 +192,7 @@ impl Rounds {
         let at = now();
         self.samples.needless_elections += leader.term.saturating_sub(self.term);
         self.samples.healthy += nanos(at.since(self.counted));
+        self.samples.stall = self.pauses.longest();
         (self.term, self.counted) = (leader.term, at);
         Ok(leader)
     }
@@ -167,9 +201,9 @@ impl Rounds {
     fn record_writes(&mut self, mut more: usize) -> Result<(), String> {
         let begin = now();
         while more > 0 {
-            let write = self.next_write()?;
-            add(&mut self.samples.writes, write.took);
-            self.samples.stall = self.samples.stall.max(nanos(write.stall));
+            let (write, failed) = self.next_write()?;
+            self.samples.writes.push(nanos(write.took));
+            self.samples.failed_writes += failed;
             more -= usize::from(write.at > begin);
         }
         Ok(())
@@ -181,7 +215,7 @@ impl Rounds {
         let (mut longest, mut writes) = (Duration::ZERO, 0);
         while writes < AFTER.1 || self.written.since(replaced) < least {
             let before = self.written;
-            let at = self.next_write()?.at;
+            let at = self.next_write()?.0.at;
             if at > failed {
                 longest = longest.max(at.since(before));
             }
@@ -190,12 +224,19 @@ impl Rounds {
         Ok(longest)
     }
 
-    fn next_write(&mut self) -> Result<Acknowledged, String> {
-        let limit = self.scenario.wait_limit();
-        let write = self.writer.acknowledged.recv_timeout(limit);
-        let write = write.map_err(|_| format!("no write succeeded in {limit:.0?}: {REMEDY}"))?;
-        self.written = write.at;
-        Ok(write)
+    /// The next acknowledged write, and the number of writes that failed before it.
+    fn next_write(&mut self) -> Result<(Acknowledged, usize), String> {
+        let (begin, limit, mut failed) = (now(), self.scenario.wait_limit(), 0);
+        while let Some(left) = limit.checked_sub(now().since(begin))
+            && let Ok(write) = self.writers.writes.recv_timeout(left)
+        {
+            if let Some(write) = write {
+                self.written = write.at;
+                return Ok((write, failed));
+            }
+            failed += 1;
+        }
+        Err(format!("no write succeeded in {limit:.0?}: {REMEDY}"))
     }
 }
 

@@ -97,6 +97,23 @@ impl Timeouts {
     }
 }
 
+/// The clients of a cluster. Each awaits its reply before its next write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Workload {
+    /// Their number.
+    pub writers: usize,
+    /// The length of each value.
+    pub bytes: usize,
+}
+
+impl Workload {
+    /// The client whose outages are measured.
+    pub const LIGHT: Workload = Workload {
+        writers: 1,
+        bytes: 5,
+    };
+}
+
 /// A cluster of processes, and the failure of its leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Scenario {
@@ -110,6 +127,9 @@ pub struct Scenario {
     pub timeouts: Timeouts,
     /// [`Config::pre_vote`].
     pub pre_vote: bool,
+    /// [`Config::ordered_succession`]. The saved samples of earlier releases lack it.
+    #[serde(default = "is_ordered_by_default")]
+    pub ordered_succession: bool,
     /// [`UdpConfig::check_processes`](biglock_udp::UdpConfig::check_processes).
     pub check_processes: bool,
     /// The storage. A node in memory must not restart.
@@ -118,6 +138,10 @@ pub struct Scenario {
     pub sync: Duration,
     /// The network.
     pub network: Network,
+}
+
+fn is_ordered_by_default() -> bool {
+    true
 }
 
 impl Scenario {
@@ -129,6 +153,7 @@ impl Scenario {
             failure,
             timeouts: Timeouts::DEFAULT,
             pre_vote: true,
+            ordered_succession: true,
             check_processes: true,
             store: Store::Durable,
             sync: Duration::ZERO,
@@ -143,7 +168,17 @@ impl Scenario {
         config.election_timeout_max = Duration::from_millis(self.timeouts.max);
         config.heartbeat_interval = self.heartbeat();
         config.pre_vote = self.pre_vote;
+        config.ordered_succession = self.ordered_succession;
         config
+    }
+
+    /// The same as flags of `biglock node`. It omits switches that are on, as they are by default,
+    /// because earlier releases lack some.
+    pub fn flags(&self) -> Vec<String> {
+        let mut flags = self.timeouts.flags().to_vec();
+        flags.extend((!self.pre_vote).then(|| "--pre-vote=false".into()));
+        flags.extend((!self.ordered_succession).then(|| "--ordered-succession=false".into()));
+        flags
     }
 
     pub(super) fn heartbeat(&self) -> Duration {
@@ -174,7 +209,10 @@ pub struct Samples {
     pub healthy: u64,
     /// The times of writes while the cluster was healthy.
     pub writes: Vec<u64>,
-    /// The longest time by which the machine delayed the client after a pause.
+    /// The writes that failed meanwhile, and so have no time.
+    #[serde(default)]
+    pub failed_writes: usize,
+    /// The longest time by which the machine delayed a thread that only sleeps.
     pub stall: u64,
 }
 

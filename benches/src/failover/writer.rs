@@ -1,4 +1,4 @@
-//! One client that writes all the time, on a thread of its own.
+//! Clients that write all the time, each on a thread of its own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,44 +18,45 @@ const PAUSE: Duration = Duration::from_millis(1);
 pub(super) struct Acknowledged {
     pub(super) at: Moment,
     pub(super) took: Duration,
-    /// By how much the pause before it was too long.
-    pub(super) stall: Duration,
+    /// The number of its client.
+    pub(super) writer: usize,
 }
 
-pub(super) struct Writer {
-    pub(super) acknowledged: Receiver<Acknowledged>,
+pub(super) struct Writers {
+    /// `None` for a write that failed.
+    pub(super) writes: Receiver<Option<Acknowledged>>,
     stops: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+    threads: Vec<JoinHandle<()>>,
 }
 
-impl Writer {
-    pub(super) fn start(mut write: Write) -> Writer {
-        let (sender, acknowledged) = channel();
+impl Writers {
+    pub(super) fn start(clients: Vec<Write>) -> Writers {
+        let (sender, writes) = channel();
         let stops = Arc::new(AtomicBool::new(false));
-        let stopped = stops.clone();
-        let thread = spawn("writer", move || {
-            while !stopped.load(Ordering::Relaxed) {
-                let paused = now();
-                pause(PAUSE);
-                let begin = now();
-                if write() {
-                    let (at, stall) = (now(), begin.since(paused).saturating_sub(PAUSE));
+        let start = |(writer, mut write): (usize, Write)| {
+            let (sender, stops) = (sender.clone(), stops.clone());
+            spawn("writer", move || {
+                while !stops.load(Ordering::Relaxed) {
+                    pause(PAUSE);
+                    let (begin, is_written, at) = (now(), write(), now());
                     let took = at.since(begin);
-                    let _ = sender.send(Acknowledged { at, took, stall });
+                    let _ = sender.send(is_written.then_some(Acknowledged { at, took, writer }));
                 }
-            }
-        });
-        Writer {
-            acknowledged,
+            })
+        };
+        Writers {
+            threads: clients.into_iter().enumerate().map(start).collect(),
+            writes,
             stops,
-            thread: Some(thread),
         }
     }
 }
 
-impl Drop for Writer {
+impl Drop for Writers {
     fn drop(&mut self) {
         self.stops.store(true, Ordering::Relaxed);
-        let _ = self.thread.take().map(JoinHandle::join);
+        for thread in self.threads.drain(..) {
+            let _ = thread.join();
+        }
     }
 }

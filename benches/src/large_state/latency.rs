@@ -8,6 +8,7 @@ use super::row::{print, print_ratio};
 use crate::commit::cluster::{CommitCluster, Kind, Pace};
 use crate::commit::floor::CommitFloor;
 use crate::election::paired::PairedElections;
+use crate::election::rejected_note;
 use crate::support::nodes::{Store, Wire};
 use crate::support::plausibility::{Bound, no_ratio};
 use crate::support::results::nanos;
@@ -45,6 +46,7 @@ pub(super) fn commit(extent: Extent, scratch: &Path) {
 
 /// Elections until a majority knows the leader, each in turn with its messages and raw writes.
 pub(super) fn elections(extent: Extent, scratch: &Path) {
+    let mut rejected = 0;
     let bounds = [3, 5, 7].map(|nodes| {
         let mut elections =
             PairedElections::cluster(nodes, false, Wire::Udp, Store::Durable, scratch);
@@ -52,10 +54,12 @@ pub(super) fn elections(extent: Extent, scratch: &Path) {
             elections.elect();
         }
         let measured = elections.finish();
+        rejected += measured.rejected;
         let bound = measured.bound(&measured.majority, &measured.raw_write);
         bound.expect("a sample")
     });
     print_ratios("election", &bounds);
+    print!("{}", rejected_note(rejected));
 }
 
 fn print_ratios(work: &str, bounds: &[Bound]) {

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::support::nodes::{CLUSTER, node_folder};
+use crate::support::pauses::Pauses;
 use crate::support::processes::{self, report, spawn};
 use crate::support::results::nanos;
 use crate::support::stopwatch::{Moment, now, pause};
@@ -208,16 +209,11 @@ fn write(node: &Node, rate: &AtomicU64, keys: u64) {
 
 /// Reports the state of the node, and stalls of the machine.
 fn report_status(node: &Node) {
-    let mut longest = POLL;
+    let pauses = Pauses::watch();
     loop {
         report(&Report::Status(Box::new(node.status())));
-        let begin = now();
+        report(&Report::Stall(pauses.longest()));
         pause(POLL);
-        let late = now().since(begin).saturating_sub(POLL);
-        if late > longest {
-            longest = late;
-            report(&Report::Stall(nanos(late)));
-        }
     }
 }
 

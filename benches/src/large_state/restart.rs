@@ -17,8 +17,9 @@ use crate::support::nodes::{Store, store};
 const BATCH: u64 = 10_000;
 
 /// Counts the leader changes after the first election, until all nodes have applied the whole log.
-/// The log consists of small commands, and is as large as the state of the other parts.
-pub(super) fn measure(extent: Extent, scratch: &Path) {
+/// The log consists of small commands, and is as large as the state of the other parts. Returns
+/// the number of failed rows.
+pub(super) fn measure(extent: Extent, scratch: &Path) -> usize {
     let folder = TempDir::new_in(scratch).expect("a temporary folder");
     let entries = extent.state / entry(1).size() as u64 / BATCH * BATCH + BATCH;
     for node in 0..NODES {
@@ -41,6 +42,7 @@ pub(super) fn measure(extent: Extent, scratch: &Path) {
     } else {
         print(&what, "too slow")
     }
+    usize::from(!done)
 }
 
 fn entry(index: u64) -> Entry {

@@ -25,25 +25,34 @@ fn log_limit(state: u64) -> u64 {
     state + state / 4
 }
 
-pub(super) fn measure(extent: Extent, scratch: &Path) {
+/// Returns the number of failed rows.
+pub(super) fn measure(extent: Extent, scratch: &Path) -> usize {
     let folder = TempDir::new_in(scratch).expect("a temporary folder");
     let state = extent.state;
     // A sixteenth of the state, which is the default for a state of 1 GiB.
     let mut cluster = Cluster::start(folder, (state / 16) as usize, state / ENTRY);
-    steady_writes(&mut cluster, extent);
+    let has_snapshots = steady_writes(&mut cluster, extent);
     let steady = cluster.memory_beyond_state() / MIB;
-    let fastest = folder_size(&mut cluster, extent);
-    catch_up(&mut cluster, state, fastest);
+    let (fastest, in_time) = folder_size(&mut cluster, extent);
+    let rows = [
+        has_snapshots,
+        in_time,
+        catch_up(&mut cluster, state, fastest),
+    ];
+    let failed = rows.iter().filter(|&&is_done| !is_done).count();
     if !cfg!(target_os = "linux") {
-        return print("memory beyond the state", "not measured: it needs Linux");
+        print("memory beyond the state", "not measured: it needs Linux");
+        return failed;
     }
     print("memory beyond the state, MiB", steady);
     let peak = cluster.memory_beyond_state() / MIB;
     let what = "the same while the cluster writes as fast as it can, MiB";
     print(what, peak);
+    failed
 }
 
-fn steady_writes(cluster: &mut Cluster, extent: Extent) {
+/// Returns whether the nodes took all their snapshots in time.
+fn steady_writes(cluster: &mut Cluster, extent: Extent) -> bool {
     let term = cluster.term();
     cluster.write(STEADY);
     let taken = |cluster: &Cluster| {
@@ -66,6 +75,7 @@ fn steady_writes(cluster: &mut Cluster, extent: Extent) {
         print(&changed, format!("{changes} (too few snapshots)"))
     }
     commits_during_snapshots(cluster);
+    taken >= extent.snapshots
 }
 
 /// Compares the commits while any node takes a snapshot with the others. A disk of a shared machine
@@ -83,8 +93,8 @@ fn commits_during_snapshots(cluster: &Cluster) {
 }
 
 /// Writes as fast as the cluster can, and measures the largest folder after that. Returns the
-/// speed, in bytes a second.
-fn folder_size(cluster: &mut Cluster, extent: Extent) -> f64 {
+/// speed, in bytes a second, and whether the writes ended in time.
+fn folder_size(cluster: &mut Cluster, extent: Extent) -> (f64, bool) {
     let limit = log_limit(extent.state);
     let (from, bytes) = (cluster.committed(), extent.log_limits * limit);
     let begin = now();
@@ -102,15 +112,16 @@ fn folder_size(cluster: &mut Cluster, extent: Extent) -> f64 {
     );
     if !in_time {
         print(&what, "too slow");
-        return fastest;
+        return (fastest, false);
     }
     let folder = cluster.largest_folder() as f64 / (extent.state + limit) as f64;
     print_ratio(&what, folder);
-    fastest
+    (fastest, true)
 }
 
 /// A new learner gets the state from the others twice: while they are idle, and while they write.
-fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) {
+/// Returns whether it caught up.
+fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) -> bool {
     let transfer = |cluster: &mut Cluster, lag: u64, limit| {
         let leader = cluster.leader();
         let late = (0..NODES).find(|&node| leader != Some(node));
@@ -127,7 +138,8 @@ fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) {
     let what = "follower without files catches up";
     let (done, idle) = transfer(cluster, 0, Duration::from_secs(300));
     if !done {
-        return print(what, "never");
+        print(what, "never");
+        return false;
     }
     let rate = state as f64 / idle.as_secs_f64();
     // At its own limit, a cluster leaves no processor time for another node of the same machine.
@@ -149,4 +161,5 @@ fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) {
     } else {
         print(&what, "never")
     }
+    done
 }

@@ -4,7 +4,7 @@ use std::fmt::{self, Write as _};
 
 use crate::failover::benchmarks::{OUTAGES, OutageRow};
 use crate::failover::scenario::{Failure, Measured, Samples, System};
-use crate::support::statistics::{mean, quantile};
+use crate::support::statistics::{mean, p99, quantile};
 use crate::support::table::{Table, millis, yes_or_no};
 
 /// The title of the outages.
@@ -18,8 +18,8 @@ pub(super) const CONDITIONS: &str =
 pub(super) fn outage_table() -> Table {
     Table::new("the leader", 30)
         .numbers(["samples", "mean", "p99", "longest"], 8)
-        .numbers(["etcd: mean"], 12)
-        .numbers(["longest"], 8)
+        .numbers(["etcd: count"], 12)
+        .numbers(["mean", "longest"], 8)
 }
 
 pub(super) fn outage_label(row: &OutageRow) -> String {
@@ -32,13 +32,14 @@ pub(super) fn outage_label(row: &OutageRow) -> String {
     format!("{failure}, {} nodes", row.nodes)
 }
 
-pub(super) fn outage_cells(biglock: &Samples, etcd: &Samples) -> [String; 6] {
+pub(super) fn outage_cells(biglock: &Samples, etcd: &Samples) -> [String; 7] {
     let (biglock, etcd) = (&biglock.outages, &etcd.outages);
     [
         biglock.len().to_string(),
         millis(mean(biglock)),
-        millis(quantile(biglock, 0.99)),
+        millis(p99(biglock)),
         millis(quantile(biglock, 1.0)),
+        etcd.len().to_string(),
         millis(mean(etcd)),
         millis(quantile(etcd, 1.0)),
     ]
@@ -71,6 +72,7 @@ pub(super) fn elections(page: &mut String, measured: &[Measured], age: u64) -> f
         .text("checks", 6)
         .numbers(["nodes"], 5)
         .numbers(["timeouts", "heartbeat"], 9)
+        .numbers(["samples"], 7)
         .numbers(["p50", "mean", "p90", "max", "split"], 6)
         .numbers(["needless"], 8);
     writeln!(
@@ -88,6 +90,7 @@ pub(super) fn elections(page: &mut String, measured: &[Measured], age: u64) -> f
             scenario.nodes.to_string(),
             format!("{}-{}", timeouts.min, timeouts.max),
             timeouts.heartbeat.to_string(),
+            times.len().to_string(),
             millis(quantile(times, 0.5)),
             millis(mean(times)),
             millis(quantile(times, 0.9)),

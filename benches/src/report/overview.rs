@@ -2,8 +2,9 @@
 //!
 //! Each row is one of criterion's benchmarks. A process of its own measures it and writes
 //! criterion's output to a file, so that only the table is on the screen. If it fails, its row
-//! shows the reason.
+//! shows the reason, and the run fails after the table.
 
+mod files;
 mod measure;
 mod page;
 mod plot;
@@ -11,11 +12,14 @@ mod rows;
 
 use std::io;
 use std::path::Path;
+use std::process::ExitCode;
 
+pub use files::existing_files;
 pub use page::{Figures, Source, print, reason};
 pub use plot::election_plot;
 pub use rows::{COMMITS, ELECTIONS, Kind, Row, Section};
 
+use crate::exit_status;
 use crate::failover::etcd;
 use crate::report::targets::{self, CARGO_CRITERION, Target};
 
@@ -24,21 +28,17 @@ const TABLE: [&str; 4] = ["--bench", "--quick", "--noplot", "-n"];
 
 /// Prints the table. With a filter, with another argument for criterion, or under
 /// `cargo criterion`, it runs the benchmarks that the arguments select.
-pub fn main(scratch: &Path) {
+pub fn main(scratch: &Path) -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     // cargo-criterion accepts one connection, so the process of the second row would wait for ever.
     if prints_table(&arguments) && std::env::var_os(CARGO_CRITERION).is_none() {
         let mut measure = measure::Measurement::start(scratch, &arguments);
-        print(
-            &mut io::stdout().lock(),
-            scratch,
-            etcd::find().as_deref(),
-            &mut measure,
-        )
-        .expect("standard output is open");
-        return;
+        let (out, etcd) = (&mut io::stdout().lock(), etcd::find());
+        let failed = print(out, etcd.as_deref(), &mut measure);
+        return exit_status(failed.expect("standard output is open"));
     }
     targets::run(&Target::ALL, scratch);
+    ExitCode::SUCCESS
 }
 
 /// Whether these arguments ask for the table.

@@ -8,14 +8,15 @@ use serde::de::DeserializeOwned;
 
 use super::failovers;
 use crate::commit::cluster::COMMAND;
+use crate::support::disk::memory_note;
 use crate::support::plausibility::no_ratio;
 use crate::support::results::{Commits, Elections, Pair, load};
-use crate::support::statistics::{median, quantile};
+use crate::support::statistics::{median, p99};
 use crate::support::table::{Table, micros, number, ratio, yes_or_no};
 
 /// The tables of everything that the bench targets saved under `scratch`.
 pub fn of(scratch: &Path) -> String {
-    tables(scratch, None)
+    tables(scratch, None) + memory_note(scratch)
 }
 
 /// The tables of what was saved within this time.
@@ -90,7 +91,8 @@ fn election_table(
     let mut table = Table::new("wire", 7)
         .text("store", 7)
         .text("pre-vote", 8)
-        .numbers(["nodes"], 5);
+        .numbers(["nodes"], 5)
+        .numbers(["samples"], 7);
     for end in ["(a) lead", "(b) known"] {
         table = table
             .numbers([end, "floor"], 9)
@@ -104,6 +106,7 @@ fn election_table(
     for row in rows {
         let store = row.store.clone().unwrap_or("-".into());
         let mut cells = vec![store, yes_or_no(row.pre_vote), row.nodes.to_string()];
+        cells.push(row.majority.measured.len().to_string());
         let doubt = ENDS.into_iter().find_map(|end| {
             let bound = |one: &&Elections| one.bound(end(one), writes(one));
             let alike = rows.iter().filter(|other| other.wire == row.wire);
@@ -133,11 +136,11 @@ fn end_cells(end: &Pair, writes: &[u64], is_plausible: bool) -> [String; 4] {
 }
 
 fn disk(page: &mut String, measured: &[Elections]) -> fmt::Result {
-    let at = |part: f64, writes: Writes| {
+    let median_and_p99 = |writes: Writes| {
         let all: Vec<u64> = measured.iter().flat_map(writes).copied().collect();
-        quantile(&all, part).map(|nanos| nanos / 1e3)
+        let p99 = p99(&all).map(|nanos| nanos / 1e3);
+        Some((median(&all)? / 1e3, number(p99, 0)))
     };
-    let median_and_p99 = |writes: Writes| at(0.5, writes).zip(at(0.99, writes));
     let raw = median_and_p99(|one| &one.raw_write);
     let store = median_and_p99(|one| &one.store_write);
     let Some(((raw, raw99), (store, store99))) = raw.zip(store) else {
@@ -145,8 +148,8 @@ fn disk(page: &mut String, measured: &[Elections]) -> fmt::Result {
     };
     writeln!(
         page,
-        "\nOne durable write: raw (512 bytes in place, fdatasync) {raw:.0}, p99 {raw99:.0}; \
-         a commit of DiskStorage {store:.0}, p99 {store99:.0}: {:.2} times the raw one.\n\
+        "\nOne durable write: raw (512 bytes in place, fdatasync) {raw:.0}, p99 {raw99}; \
+         a commit of DiskStorage {store:.0}, p99 {store99}: {:.2} times the raw one.\n\
          Each row measures its own write, so only the messages of floors must grow with the nodes.",
         store / raw,
     )

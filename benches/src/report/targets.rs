@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::summary;
+use crate::support::disk::memory_note;
 use crate::support::load::{Load, Ticks};
 use crate::support::stopwatch::now;
 use crate::{commit, election, failover, measures};
@@ -64,7 +65,8 @@ pub fn run(targets: &[Target], scratch: &Path) {
              runs a target such as `hops`."
         );
     } else {
-        print!("{tables}{}", Load::since(ticks).note(&[]));
+        let busy = Load::since(ticks).note(&[]);
+        print!("{tables}{}{busy}", memory_note(scratch));
     }
 }
 

@@ -5,15 +5,18 @@ use std::time::Duration;
 
 use biglock::raft::MAX_MEMBERS;
 
-use crate::failover::scenario::{Failure, Network, Scenario, System, Timeouts};
+use crate::failover::scenario::{Failure, Network, Scenario, System, Timeouts, Workload};
 
 /// The longest time that a flag accepts, in milliseconds.
 const MAX_MILLIS: f64 = 60_000.0;
 const MAX_BUSY: usize = 1024;
+/// Each writer needs a thread and two sockets.
+const MAX_WRITERS: usize = 256;
+const MAX_BYTES: usize = 1 << 20;
 
 /// Measures elections and outages under your conditions, and suggests timeouts.
 ///
-/// Each node is a process with a data folder, and one client writes all the time.
+/// Each node is a process with a data folder, and a client writes all the time.
 #[derive(Debug, clap::Parser)]
 #[command(name = "situation", bin_name = "cargo bench --bench situation --")]
 #[command(allow_negative_numbers = true)]
@@ -45,19 +48,31 @@ pub struct Arguments {
     /// The heartbeat interval [default: a fifth of the shortest election timeout]
     #[arg(long, value_name = "MS")]
     heartbeat_ms: Option<u64>,
+    /// Whether a node asks for pre-votes before it increments its term [default: true]
+    #[arg(long, value_name = "BOOL")]
+    pre_vote: Option<bool>,
+    /// Whether the followers of a failed leader start elections in a fixed order [default: true]
+    #[arg(long, value_name = "BOOL")]
+    ordered_succession: Option<bool>,
     /// How often the leader fails; with 0, only needless elections are counted
     #[arg(long, value_name = "N", default_value_t = 30)]
     rounds: usize,
     /// For how long the cluster runs before the first failure
     #[arg(long, value_name = "N", default_value_t = 5)]
     seconds: u64,
+    /// The number of clients that write during those seconds, 1 to 256
+    #[arg(long, value_name = "N", default_value_t = Workload::LIGHT.writers)]
+    writers: usize,
+    /// The length of their values, up to 1 MiB
+    #[arg(long, value_name = "N", default_value_t = Workload::LIGHT.bytes)]
+    bytes: usize,
     /// The number of threads that compete with the nodes for the processors
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(super) busy: usize,
     /// Run the nodes with this program `biglock`, for example of another release
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// The folder for situation.svg and situation.json [default: target/tmp]
+    /// The folder for situation.svg and situation.json [default: tmp in the target folder]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
     /// At most one second and five rounds
@@ -91,9 +106,12 @@ impl Arguments {
         if self.busy > MAX_BUSY {
             return Err(format!("--busy is {}: give at most {MAX_BUSY}", self.busy));
         }
+        self.check_workload()?;
         let scenario = Scenario {
             system: self.system()?,
             timeouts: self.timeouts()?,
+            pre_vote: self.pre_vote.unwrap_or(true),
+            ordered_succession: self.ordered_succession.unwrap_or(true),
             sync: time("--sync-ms", self.sync_ms)?,
             network: Network {
                 round_trip: time("--round-trip-ms", self.round_trip_ms)?,
@@ -107,6 +125,26 @@ impl Arguments {
             .validate()
             .map_err(|why| why.to_string())?;
         Ok(scenario)
+    }
+
+    /// The clients before the first failure.
+    pub(super) fn workload(&self) -> Workload {
+        let (writers, bytes) = (self.writers, self.bytes);
+        Workload { writers, bytes }
+    }
+
+    fn check_workload(&self) -> Result<(), String> {
+        let Workload { writers, bytes } = self.workload();
+        if !(1..=MAX_WRITERS).contains(&writers) {
+            return Err(format!("--writers is {writers}: give 1 to {MAX_WRITERS}"));
+        }
+        if bytes > MAX_BYTES {
+            return Err(format!("--bytes is {bytes}: give at most {MAX_BYTES}"));
+        }
+        if self.seconds == 0 && self.workload() != Workload::LIGHT {
+            return Err("--writers and --bytes apply only during --seconds: raise that".into());
+        }
+        Ok(())
     }
 
     /// The seconds without a failure, and the number of failures.

@@ -5,18 +5,22 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::suggestion::{Suggestion, suggest};
-use crate::failover::scenario::{Samples, Scenario, System, Timeouts};
+use crate::failover::scenario::{Samples, Scenario, System, Timeouts, Workload};
 use crate::support::plot::{Diagram, Line, svg, ticks_around};
-use crate::support::statistics::{mean, quantile};
+use crate::support::statistics::{mean, p99, quantile};
 use crate::support::table::{Table, number};
 
 /// The columns of a distribution.
 const COLUMNS: [&str; 6] = ["min", "p50", "mean", "p90", "p99", "max"];
 
+/// The name, the meaning and the samples of a distribution.
+type Distribution<'a> = (&'static str, &'static str, &'a [u64]);
+
 /// A situation, and what was measured in it.
 #[derive(Debug)]
 pub struct Results {
     scenario: Scenario,
+    workload: Workload,
     busy: usize,
     samples: Samples,
     suggestion: Suggestion,
@@ -24,17 +28,17 @@ pub struct Results {
 
 impl Results {
     /// `busy` is the number of threads that competed with the nodes.
-    pub fn new(scenario: Scenario, busy: usize, samples: Samples) -> Results {
+    pub fn new(scenario: Scenario, workload: Workload, busy: usize, samples: Samples) -> Results {
         Results {
             suggestion: suggest(&scenario, &samples),
             scenario,
+            workload,
             busy,
             samples,
         }
     }
 
-    /// The name, the meaning and the samples of each distribution.
-    fn distributions(&self) -> [(&'static str, &'static str, &[u64]); 3] {
+    fn distributions(&self) -> [Distribution<'_>; 3] {
         let samples = &self.samples;
         [
             (
@@ -51,41 +55,44 @@ impl Results {
     pub fn table(&self) -> String {
         let (scenario, samples) = (&self.scenario, &self.samples);
         let mut text = format!(
-            "\n{}\nround trip {} ms, jitter {} ms, loss {} %, sync {} ms, {} busy threads\n\n",
+            "\n{}\nround trip {} ms, jitter {} ms, loss {} %, sync {} ms, {} busy threads\n\
+             writers {}, values of {} bytes\n\n",
             self.title(),
             millis(scenario.network.round_trip),
             millis(scenario.network.jitter),
             self.loss_percent(),
             millis(scenario.sync),
             self.busy,
+            self.workload.writers,
+            self.workload.bytes,
         );
         let table = Table::new("ms", 8)
             .numbers(["samples"], 7)
             .numbers(COLUMNS, 6)
             .text("", 0);
         text += &(table.heading() + "\n");
-        for (name, meaning, times) in self.distributions() {
-            if let Some(figures) = figures(times) {
-                let mut cells = vec![times.len().to_string()];
-                cells.extend(figures.map(|time| number(time, 1)));
-                cells.push(format!(" {meaning}"));
-                text += &(table.row(name, cells) + "\n");
-            }
+        for distribution in self.distributions() {
+            text += &row(&table, distribution, 1.0, 1);
+        }
+        let round_trip = millis(scenario.network.round_trip);
+        if round_trip > 0.0 {
+            let meaning = "the same in round trips; at least 2";
+            text += &row(&table, ("", meaning, &samples.writes), round_trip, 2);
         }
         text + &format!(
             "\nSplit votes:        {} in {} failovers\n\
              Needless elections: {} in {:.1} s without a failure\n\
+             Failed writes:      {} without a failure\n\
              Longest pause:      {:.1} ms\n\n\
-             Suggested: {}\n\
-             The shortest timeout is {}.\n\
-             Run this benchmark with these flags to check them; `biglock node` takes the same.\n\n",
+             Measured:  {}\n{}\n\n",
             samples.split_votes,
             samples.outages.len(),
             samples.needless_elections,
             samples.healthy as f64 / 1e9,
+            samples.failed_writes,
             samples.stall as f64 / 1e6,
-            self.suggestion.timeouts.flags().join(" "),
-            self.suggestion.reason,
+            scenario.flags().join(" "),
+            self.suggestion,
         )
     }
 
@@ -117,6 +124,10 @@ impl Results {
                 "loss_percent": self.loss_percent(),
                 "sync_ms": millis(scenario.sync),
                 "timeouts": timeouts(scenario.timeouts),
+                "pre_vote": scenario.pre_vote,
+                "ordered_succession": scenario.ordered_succession,
+                "writers": self.workload.writers,
+                "bytes": self.workload.bytes,
                 "busy": self.busy,
                 "program": match &scenario.system {
                     System::Program(program) => Some(program.display().to_string()),
@@ -125,6 +136,7 @@ impl Results {
             },
             "split_votes": samples.split_votes,
             "needless_elections": samples.needless_elections,
+            "failed_writes": samples.failed_writes,
             "seconds_without_failure": samples.healthy as f64 / 1e9,
             "longest_stall_ms": samples.stall as f64 / 1e6,
             "suggested": timeouts(self.suggestion.timeouts),
@@ -159,6 +171,25 @@ impl Results {
     fn loss_percent(&self) -> f64 {
         (self.scenario.network.loss * 1e11).round() / 1e9
     }
+}
+
+/// The line of a distribution, in units of so many milliseconds. Empty without samples.
+fn row(
+    table: &Table,
+    (name, meaning, times): Distribution<'_>,
+    unit: f64,
+    decimals: usize,
+) -> String {
+    let Some(figures) = figures(times) else {
+        return String::new();
+    };
+    let mut cells = vec![times.len().to_string()];
+    for (column, time) in COLUMNS.into_iter().zip(figures) {
+        let is_known = column != "p99" || p99(times).is_some();
+        cells.push(number(is_known.then_some(time / unit), decimals));
+    }
+    cells.push(format!(" {meaning}"));
+    table.row(name, cells) + "\n"
 }
 
 /// The [`COLUMNS`] in milliseconds. `None` without samples.

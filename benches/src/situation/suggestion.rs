@@ -1,5 +1,8 @@
 //! The timeouts that suit a situation.
 
+use std::fmt;
+
+use crate::failover::rounds::REMEDY;
 use crate::failover::scenario::{Samples, Scenario, Timeouts};
 use crate::support::statistics::median;
 
@@ -18,18 +21,53 @@ pub struct Suggestion {
     pub reason: &'static str,
 }
 
+impl fmt::Display for Suggestion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "Suggested: {}\n\
+             The shortest timeout is {}.\n\
+             Run this benchmark with these flags to check them. Pass all three to `biglock node`.",
+            self.timeouts.flags().join(" "),
+            self.reason,
+        )
+    }
+}
+
+/// Adds timeouts to try to the error of a run, if others may prevent it.
+pub fn with_suggestion(error: String, scenario: &Scenario) -> String {
+    if !error.ends_with(REMEDY) {
+        return error;
+    }
+    let too_short = (
+        scenario.timeouts.min,
+        "twice the one with which this run failed",
+    );
+    let suggestion = longest_bound(scenario, &Samples::default(), too_short);
+    format!("{error}\n{suggestion}")
+}
+
 /// The shortest timeouts with which neither elections fail nor needless ones are to be expected.
 pub fn suggest(scenario: &Scenario, samples: &Samples) -> Suggestion {
+    let too_short = match samples.needless_elections {
+        0 => 0,
+        _ => scenario.timeouts.min,
+    };
+    let reason = "twice the one with which there were needless elections";
+    longest_bound(scenario, samples, (too_short, reason))
+}
+
+fn longest_bound(
+    scenario: &Scenario,
+    samples: &Samples,
+    (too_short, why_too_short): (u64, &'static str),
+) -> Suggestion {
     let network = scenario.network;
     // A write and an election both take two round trips and one sync.
     let expected = (2 * network.longest_round_trip() + scenario.sync).as_secs_f64() * 1e3;
     let write = median(&samples.writes).unwrap_or_default() / 1e6;
     let delay = samples.stall as f64 / 1e6 + network.jitter.as_secs_f64() * 1e3;
     let heartbeats = (ALL_LOST.ln() / network.loss.ln()).ceil().max(HEARTBEATS);
-    let too_short = match samples.needless_elections {
-        0 => 0.0,
-        _ => scenario.timeouts.min as f64,
-    };
     let bounds = [
         (
             50.0,
@@ -44,10 +82,7 @@ pub fn suggest(scenario: &Scenario, samples: &Samples) -> Suggestion {
             3.0 * delay,
             "three times the longest pause of this machine and the jitter",
         ),
-        (
-            2.0 * too_short,
-            "twice the one with which there were needless elections",
-        ),
+        (2.0 * too_short as f64, why_too_short),
         (
             2.0 * heartbeats,
             "long enough for the heartbeats that the loss requires",

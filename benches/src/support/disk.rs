@@ -11,6 +11,27 @@ use tempfile::TempDir;
 
 use crate::support::stopwatch::{SILENCE, now, pause};
 
+/// A line for the user if this folder is in memory, else an empty text. It needs Linux.
+pub fn memory_note(folder: &Path) -> &'static str {
+    if is_in_memory(folder) {
+        "The target folder is in memory, so no sync reached a disk. Set CARGO_TARGET_DIR to one.\n"
+    } else {
+        ""
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn is_in_memory(folder: &Path) -> bool {
+    const TMPFS: u32 = 0x0102_1994;
+    const RAMFS: u32 = 0x8584_58f6;
+    rustix::fs::statfs(folder).is_ok_and(|system| matches!(system.f_type as u32, TMPFS | RAMFS))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_in_memory(_: &Path) -> bool {
+    false
+}
+
 /// A preallocated file, and a storage.
 pub struct Disk {
     file: RawFile,

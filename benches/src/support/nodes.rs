@@ -14,7 +14,7 @@ use biglock_doubles::HookedStorage;
 use biglock_udp::{Keys, UdpConfig, UdpTransport};
 use serde::{Deserialize, Serialize};
 
-use super::stopwatch::pause;
+use super::stopwatch::{now, pause};
 
 /// Any key costs the same.
 const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -90,8 +90,10 @@ pub fn long_timeouts(node: usize, nodes: usize) -> Config {
 /// # Panics
 /// If there is no leader within a minute.
 pub fn wait_for_ready_leader(nodes: &[Node]) -> usize {
+    let (begin, limit) = (now(), Duration::from_secs(60));
     loop {
-        let seen = nodes[0].wait_for_leader(Duration::from_secs(60));
+        assert!(now().since(begin) < limit, "no leader commits in {limit:?}");
+        let seen = nodes[0].wait_for_leader(limit);
         let leader = seen
             .expect("a leader in time")
             .leader

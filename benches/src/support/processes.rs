@@ -24,6 +24,28 @@ pub(crate) fn check_signals() -> Result<(), String> {
     }
 }
 
+/// From now on, Ctrl-C and SIGTERM also end the children that `biglock_launcher` has started. A
+/// stopped node and etcd would not notice that their standard input closes.
+///
+/// # Panics
+/// If the system refuses a handler.
+pub fn end_children_on_signal() {
+    #[cfg(unix)]
+    {
+        use signal_hook::consts::{SIGINT, SIGTERM};
+        use signal_hook::{iterator::Signals, low_level::emulate_default_handler};
+        static HANDLER: std::sync::Once = std::sync::Once::new();
+        HANDLER.call_once(|| {
+            let mut signals = Signals::new([SIGINT, SIGTERM]).expect("a handler");
+            spawn("signals", move || {
+                for signal in &mut signals {
+                    biglock_launcher::end_children(|| drop(emulate_default_handler(signal)));
+                }
+            });
+        });
+    }
+}
+
 /// Runs this program as a child with this description.
 pub(crate) fn child_command(description: &impl Serialize) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("the path of this program"));

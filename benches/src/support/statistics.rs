@@ -13,6 +13,12 @@ pub fn median(samples: &[u64]) -> Option<f64> {
     quantile(samples, 0.5)
 }
 
+/// The value that 99 % of the samples do not exceed. `None` of fewer than 100 samples, which
+/// cannot show one case in a hundred.
+pub fn p99(samples: &[u64]) -> Option<f64> {
+    quantile(samples, 0.99).filter(|_| samples.len() >= 100)
+}
+
 /// The mean. `None` without samples.
 pub fn mean(samples: &[u64]) -> Option<f64> {
     (!samples.is_empty()).then(|| samples.iter().sum::<u64>() as f64 / samples.len() as f64)

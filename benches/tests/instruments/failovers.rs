@@ -180,3 +180,12 @@ fn the_relay_loses_and_reorders_datagrams() {
     assert!((50..150).contains(&arrived.len()), "{}", arrived.len());
     assert!(!arrived.is_sorted());
 }
+
+#[test]
+fn the_relay_carries_no_more_than_an_ethernet_frame() {
+    let (node, relay, client) = relayed(Network::default());
+    let (_port, mut bytes) = (relay.open(0), [0; 1473]);
+    client.send(&bytes).expect("a datagram");
+    client.send(&bytes[1..]).expect("a datagram");
+    assert_eq!(node.recv(&mut bytes).expect("the second one"), 1472);
+}

@@ -4,6 +4,7 @@ mod failovers;
 mod figure_16;
 mod filters;
 mod overview;
+mod signals;
 mod situation;
 
 use std::path::Path;
@@ -18,9 +19,9 @@ use biglock_benches::election::floor::threads::ThreadPerNode;
 use biglock_benches::election::hops::{HOPS, measure};
 use biglock_benches::election::paired::PairedElections;
 use biglock_benches::election::protocol_only::ProtocolOnly;
-use biglock_benches::support::disk::Disk;
+use biglock_benches::support::disk::{Disk, memory_note};
 use biglock_benches::support::nodes::{Store, Wire};
-use biglock_benches::support::statistics::quantile;
+use biglock_benches::support::statistics::{p99, quantile};
 
 fn scratch() -> &'static Path {
     Path::new(env!("CARGO_TARGET_TMPDIR"))
@@ -140,7 +141,7 @@ fn the_path_of_an_election_has_every_hop() {
             wire: Wire::Udp,
             store,
         };
-        let rows = measure(setup, scratch(), 5);
+        let (rows, _) = measure(setup, scratch(), 5);
         assert_eq!(rows.len(), 5);
         assert!(rows.iter().all(|row| row.len() == HOPS.len()));
     }
@@ -172,4 +173,30 @@ fn long_commands_are_committed_over_tcp_and_udp() {
         let cluster = LargeCluster::start(network, Store::Memory, scratch());
         assert!(!cluster.commit(3, size, 2).is_zero());
     }
+}
+
+#[test]
+fn a_p99_needs_a_hundred_samples() {
+    let samples = Vec::from_iter(1..=100);
+    assert_eq!((p99(&samples[1..]), p99(&samples)), (None, Some(99.0)));
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
+fn a_folder_in_memory_is_named() {
+    assert!(memory_note(Path::new("/dev/shm")).contains("is in memory"));
+    assert_eq!(memory_note(Path::new("/proc")), "");
+}
+
+#[test]
+fn the_benchmark_for_users_needs_no_part_of_this_package() {
+    let source = include_str!("../../benches/transfer.rs");
+    for line in source.lines().filter_map(|line| line.strip_prefix("use ")) {
+        let package = line.split("::").next();
+        assert!(
+            matches!(package, Some("std" | "biglock" | "criterion")),
+            "{line}"
+        );
+    }
+    assert!(!source.contains("biglock_"));
 }

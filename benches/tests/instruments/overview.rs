@@ -5,7 +5,8 @@ use std::path::Path;
 use biglock_benches::failover::benchmarks::OUTAGES;
 use biglock_benches::failover::scenario::{Samples, Scenario, System};
 use biglock_benches::report::overview::{
-    COMMITS, ELECTIONS, Figures, Row, Source, election_plot, print, prints_table, reason,
+    COMMITS, ELECTIONS, Figures, Row, Source, election_plot, existing_files, print, prints_table,
+    reason,
 };
 use biglock_benches::report::summary;
 use biglock_benches::support::load::{Load, Ticks};
@@ -39,6 +40,10 @@ impl Source for Fixed {
         self.figures.clone()
     }
 
+    fn files(&self) -> String {
+        "Plots:\nOutput:\n".into()
+    }
+
     fn load(&self) -> Load {
         self.load
     }
@@ -51,7 +56,8 @@ const FIGURES: Figures = Figures {
         reference: 2_000_000.0,
         median_ratio: 1.6,
     },
-    p99: 900_000_000.0,
+    p99: Some(900_000_000.0),
+    rejected: 0,
     messages: 500_000.0,
 };
 
@@ -73,7 +79,7 @@ fn table_under(
         etcd: etcd.unwrap_or(Ok(())),
         load,
     };
-    print(&mut page, Path::new("target/tmp"), program, &mut source).expect("a vector");
+    print(&mut page, program, &mut source).expect("a vector");
     let page = String::from_utf8(page).expect("text");
     assert_fits(&page);
     page
@@ -109,11 +115,11 @@ fn the_outages_stand_beside_those_of_etcd() {
     let page = table(Ok(FIGURES), Some(Ok(())));
     assert_eq!(
         words(&page, "silent, 5"),
-        "falls silent, 5 nodes 3 30.0 60.0 60.0 700.0 1300.0"
+        "falls silent, 5 nodes 3 30.0 - 60.0 2 700.0 1300.0"
     );
     assert_eq!(
         words(&page, "removed"),
-        "is removed, 3 nodes 3 30.0 60.0 60.0 - -"
+        "is removed, 3 nodes 3 30.0 - 60.0 0 - -"
     );
 }
 
@@ -127,7 +133,7 @@ fn the_table_does_not_depend_on_etcd() {
         let page = table(Ok(FIGURES), etcd);
         assert_eq!(
             words(&page, "killed"),
-            "is killed, 3 nodes 3 30.0 60.0 60.0 - -"
+            "is killed, 3 nodes 3 30.0 - 60.0 0 - -"
         );
         assert!(page.contains(note), "{page}");
     }
@@ -154,6 +160,10 @@ impl Source for Except {
         } else {
             FIGURES
         })
+    }
+
+    fn files(&self) -> String {
+        String::new()
     }
 
     fn load(&self) -> Load {
@@ -185,7 +195,7 @@ fn an_implausible_floor_has_a_reason_in_place_of_its_ratio() {
     ] {
         let (mut page, mut figures) = (Vec::new(), FIGURES);
         (figures.messages, figures.turns.reference) = (messages, floor);
-        print(&mut page, Path::new(""), None, &mut Except(label, figures)).expect("a vector");
+        print(&mut page, None, &mut Except(label, figures)).expect("a vector");
         let page = String::from_utf8(page).expect("text");
         let rows = without_ratio(&page);
         assert_eq!(rows.len(), count, "{page}");
@@ -259,6 +269,74 @@ fn a_row_that_could_not_be_measured_shows_why() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
+fn failed_rows_are_counted_and_an_absent_etcd_is_not() {
+    let (broken, installed) = (|| "broken".to_string(), Some(Path::new("etcd")));
+    for (figures, etcd, program, failed) in [
+        (Ok(FIGURES), Ok(()), installed, 0),
+        (Ok(FIGURES), Err(broken()), None, 0),
+        (Ok(FIGURES), Err(broken()), installed, OUTAGES.len() - 1),
+        (Err(broken()), Ok(()), None, ROWS + OUTAGES.len()),
+    ] {
+        let load = Load::default();
+        let mut source = Fixed {
+            figures,
+            etcd,
+            load,
+        };
+        assert_eq!(
+            print(&mut Vec::new(), program, &mut source).ok(),
+            Some(failed)
+        );
+    }
+}
+
+#[test]
+fn repeated_elections_are_counted_below_their_row() {
+    let (mut page, figures) = (
+        Vec::new(),
+        Figures {
+            rejected: 4,
+            ..FIGURES
+        },
+    );
+    print(&mut page, None, &mut Except("7 nodes, durable", figures)).expect("a vector");
+    let page = String::from_utf8(page).expect("text");
+    let mut lines = page.lines().skip_while(|line| !line.contains("7 nodes"));
+    assert!(
+        lines.nth(1).expect("a line").ends_with("repeated: 4"),
+        "{page}"
+    );
+    assert_eq!(page.matches("repeated").count(), 1);
+}
+
+#[test]
+fn only_files_that_exist_are_named() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (scratch, criterion) = (folder.path(), folder.path().join("elsewhere"));
+    std::fs::create_dir_all(criterion.join("report")).expect("a folder");
+    for (folder, name) in [
+        (scratch, "overview.txt"),
+        (scratch, "elections.svg"),
+        (&criterion.join("report"), "index.html"),
+    ] {
+        assert!(!existing_files(scratch, Some(&criterion)).contains(name));
+        std::fs::write(folder.join(name), "").expect("a file");
+        assert!(existing_files(scratch, Some(&criterion)).contains(name));
+    }
+}
+
+#[test]
+fn the_manual_has_the_names_of_the_rows_in_criterion() {
+    let page = include_str!("../../../docs/benchmarks.md");
+    let rows = ELECTIONS.rows.iter().chain(COMMITS.rows);
+    for row in rows.filter(|row| row.nodes == 3) {
+        let cells = format!("| {} | `{}` |", row.label(), row.benchmark());
+        assert!(page.contains(&cells), "{cells}");
+    }
+}
+
+#[test]
 fn the_reason_is_the_message_of_a_panic_or_the_last_line() {
     let panic = "Benchmarking 3 nodes\n\
         thread 'main' (7) panicked at benches/src/failover/rounds.rs:180:9:\n\
@@ -287,7 +365,11 @@ fn the_figures_of_a_row_are_medians_of_its_samples() {
     };
     let figures = Figures::of_elections(&elections).expect("samples");
     assert_eq!((figures.turns.count, figures.turns.measured), (5, 40.0));
-    assert_eq!((figures.p99, figures.turns.reference), (1000.0, 8.0));
+    assert_eq!((figures.p99, figures.turns.reference), (None, 8.0));
+    let mut many = elections.clone();
+    (many.majority.measured, many.rejected) = (many.majority.measured.repeat(20), 3);
+    let figures = Figures::of_elections(&many).expect("samples");
+    assert_eq!((figures.p99, figures.rejected), (Some(1000.0), 3));
 
     // The floor of a durable election includes a write.
     elections.raw_write = vec![12; 5];

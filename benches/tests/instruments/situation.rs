@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use biglock_benches::failover::scenario::{Samples, Scenario, Timeouts};
+use biglock_benches::failover::scenario::{Samples, Scenario, Timeouts, Workload};
 use biglock_benches::situation::arguments::Arguments;
 use biglock_benches::situation::results::Results;
 use biglock_benches::situation::run;
-use biglock_benches::situation::suggestion::suggest;
+use biglock_benches::situation::suggestion::{suggest, with_suggestion};
 use clap::Parser;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -53,6 +53,11 @@ fn an_impossible_value_is_named_with_a_remedy() {
         ("--heartbeat-ms 100", "make it at most half"),
         ("--failure flood", "killed, silent, terminated, removed"),
         ("--rounds 0 --seconds 0", "raise one of them"),
+        ("--writers 0", "--writers is 0: give 1 to 256"),
+        ("--writers 257", "--writers is 257: give 1 to 256"),
+        ("--bytes 1048577", "give at most 1048576"),
+        ("--writers 2 --seconds 0", "only during --seconds"),
+        ("--pre-vote maybe", "true, false"),
         ("--busy 100000", "give at most 1024"),
         ("--program missing", "which is no file"),
         ("--program missing --sync-ms 1", "omit one of them"),
@@ -108,16 +113,22 @@ fn the_suggestion_covers_the_network_the_disk_the_machine_and_needless_elections
 fn the_table_and_the_json_have_the_same_figures() {
     let samples = Samples {
         outages: vec![30_000_000, 10_000_000, 110_000_000],
+        writes: vec![50_000_000; 100],
+        failed_writes: 6,
         split_votes: 2,
         needless_elections: 4,
         ..Samples::default()
     };
-    let results = Results::new(scenario("--loss-percent 7").expect("a loss"), 0, samples);
+    let line = "--loss-percent 7 --round-trip-ms 20 --election-timeout-min-ms 300";
+    let results = Results::new(scenario(line).expect(line), Workload::LIGHT, 0, samples);
     let table = results.table();
     let words = table.split_whitespace().collect::<Vec<_>>().join(" ");
     for part in [
         "loss 7 %",
-        "outage 3 10.0 30.0 50.0 110.0",
+        "outage 3 10.0 30.0 50.0 110.0 - 110.0",
+        "100 2.50 2.50 2.50 2.50 2.50 2.50 the same in round trips",
+        "Failed writes: 6",
+        "Measured: --election-timeout-min-ms=300 --election-timeout-max-ms=600 --heartbeat-ms=60",
         "votes: 2 in 3",
         "elections: 4 in",
     ] {
@@ -126,6 +137,8 @@ fn the_table_and_the_json_have_the_same_figures() {
     let json: Value = serde_json::from_str(&results.json()).expect("JSON");
     assert_eq!(json["outage_ms"]["mean"], 50.0);
     assert_eq!(json["outage_ms"]["samples"][2], 110.0);
+    assert_eq!(json["outage_ms"]["p99"], 110.0);
+    assert_eq!(json["failed_writes"], 6);
     assert_eq!(json["split_votes"], 2);
     assert_eq!(json["needless_elections"], 4);
 }
@@ -147,4 +160,44 @@ fn a_run_with_a_slow_network_and_disk_reports_its_progress_and_writes_both_files
     let json: Value = serde_json::from_str(&read("situation.json")).expect("JSON");
     // A lower bound, which holds on any machine: two round trips and a sync.
     assert!(json["write_ms"]["p50"].as_f64() >= Some(35.0), "{json}");
+}
+
+#[test]
+fn the_switches_of_a_node_reach_linked_nodes_and_programs() {
+    for (line, switches) in [
+        ("--pre-vote true", (true, true)),
+        ("--pre-vote false", (false, true)),
+        ("--ordered-succession false", (true, false)),
+    ] {
+        let given = scenario(line).expect(line);
+        let config = given.config(0);
+        assert_eq!((config.pre_vote, config.ordered_succession), switches);
+        assert_eq!(scenario(&given.flags().join(" ")), Ok(given));
+    }
+}
+
+#[test]
+fn a_run_without_a_leader_still_suggests_longer_timeouts() {
+    let error = "no leader: raise the election timeouts, or lower the loss or the load";
+    for (line, flag) in [("--sync-ms 2700", "min-ms=8100 "), ("", "min-ms=300 ")] {
+        let scenario = scenario(line).expect(line);
+        assert!(with_suggestion(error.into(), &scenario).contains(flag));
+        assert_eq!(with_suggestion("no folder".into(), &scenario), "no folder");
+    }
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
+fn several_writers_of_long_values_precede_a_failure() {
+    let line =
+        "--failure killed --rounds 1 --seconds 1 --round-trip-ms 10 --writers 3 --bytes 4000";
+    let folder = TempDir::new_in(scratch()).expect("a folder");
+    let text = run(&parse(line).expect(line), folder.path(), &mut Vec::new()).expect("a run");
+    for part in [
+        "writers 3, values of 4000 bytes",
+        "in round trips",
+        "in 1 failovers",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
 }

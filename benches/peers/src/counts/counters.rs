@@ -11,6 +11,9 @@ use tempfile::TempDir;
 
 use super::job::{Job, MARK, Reading, Report};
 
+/// The end of the error about a tool that is not installed.
+pub(super) const ABSENT: &str = "is not in the PATH";
+
 /// Counts by name: of functions, of system calls, or of the kinds of an event.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Profile(BTreeMap<String, f64>);
@@ -68,8 +71,8 @@ impl Counter {
         }
     }
 
-    /// The counts per operation of this job, or why there are none.
-    pub(super) fn count(self, job: &Job, scratch: &Path) -> Result<Profile, String> {
+    /// The counts per operation of this job, and the number of its invalid rounds.
+    pub(super) fn count(self, job: &Job, scratch: &Path) -> Result<(Profile, usize), String> {
         let folder = TempDir::new_in(scratch).map_err(|why| format!("{scratch:?}: {why}"))?;
         let report = run(self.command(job)?.current_dir(&folder))?;
         let read = |file: &str| {
@@ -89,7 +92,12 @@ impl Counter {
                 differences(&report, kinds, |mark| mark.context_switches)
             }
         };
-        per_operation(&intervals, &report.operations)
+        let invalid = report
+            .operations
+            .iter()
+            .filter(|&&count| count == 0)
+            .count();
+        Ok((per_operation(&intervals, &report.operations)?, invalid))
     }
 
     /// This program with the job, under the tool if the counter needs one.
@@ -110,7 +118,8 @@ impl Counter {
             }
             Counter::SystemCalls => {
                 let mut strace = Command::new("strace");
-                strace.args(["-f", "-s0", "-everbose=none", "-ostrace"]);
+                // With `-I2`, SIGTERM ends strace and the job.
+                strace.args(["-I2", "-f", "-s0", "-everbose=none", "-ostrace"]);
                 strace.arg(program);
                 strace
             }
@@ -124,8 +133,8 @@ impl Counter {
 fn run(command: &mut Command) -> Result<Report, String> {
     let program = Path::new(command.get_program()).file_name();
     let program = program.unwrap_or_default().to_string_lossy().into_owned();
-    let ended = command.output().map_err(|why| match why.kind() {
-        ErrorKind::NotFound => format!("the program `{program}` is not in the PATH"),
+    let ended = biglock_launcher::output(command).map_err(|why| match why.kind() {
+        ErrorKind::NotFound => format!("the program `{program}` {ABSENT}"),
         _ => format!("`{program}` did not start: {why}"),
     })?;
     serde_json::from_slice(&ended.stdout).map_err(|_| {

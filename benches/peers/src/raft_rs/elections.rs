@@ -26,7 +26,7 @@ const CAMPAIGN: u8 = 3;
 /// The most bytes of entries in a message. Elections need few.
 const MAX_MESSAGE: u64 = 50_000;
 
-/// The time after which a campaign is considered lost. It doubles with each attempt.
+/// The shortest time after which a campaign is considered lost. It doubles with each attempt.
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The threads of the nodes, and the addresses of their sockets.
@@ -38,6 +38,8 @@ pub struct Elections {
     candidate: usize,
     /// The term of the latest election.
     term: u64,
+    /// How long its last attempt took. On a slow disk, the next campaign needs as long.
+    took: Duration,
     _folder: TempDir,
 }
 
@@ -107,6 +109,7 @@ impl Elections {
             threads,
             candidate: 0,
             term: 0,
+            took: Duration::ZERO,
             _folder: folder,
         }
     }
@@ -118,7 +121,7 @@ impl Elections {
     /// # Panics
     /// If the nodes do not agree on a leader in time.
     pub fn elect(&mut self) -> Option<Duration> {
-        let begin = self.campaign(CAMPAIGN_TIMEOUT);
+        let begin = self.campaign(CAMPAIGN_TIMEOUT.max(4 * self.took));
         let known = self.progress.known.iter();
         let mut known: Vec<Moment> = known.map(|at| Moment(at.load(Ordering::Acquire))).collect();
         known.sort_unstable();
@@ -147,7 +150,7 @@ impl Elections {
         self.send(self.candidate, CAMPAIGN);
         while now().since(begin) < timeout {
             if let Some(term) = self.progress.agreed_term().filter(|&term| term > self.term) {
-                self.term = term;
+                (self.term, self.took) = (term, now().since(begin));
                 return true;
             }
             thread::park_timeout(timeout);

@@ -8,13 +8,16 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::page::{Figures, OUTPUT, Source, reason};
+use super::files::{OUTPUT, criterion_folder, existing_files};
+use super::page::{Figures, Source, reason};
 use super::plot::{PLOT, election_plot};
 use super::rows::{Kind, Row};
 use crate::failover::benchmarks::outage_name;
 use crate::failover::scenario::{Measured, Samples, Scenario, System};
+use crate::has_flag;
+use crate::support::disk::memory_note;
 use crate::support::load::{Load, Ticks};
-use crate::support::processes::check_signals;
+use crate::support::processes::{check_signals, end_children_on_signal};
 use crate::support::results::{Commits, Elections, load, save};
 use crate::support::stopwatch::now;
 
@@ -40,6 +43,9 @@ pub(super) struct Measurement {
 impl Measurement {
     /// Begins without samples. The processes get these arguments.
     pub(super) fn start(scratch: &Path, arguments: &[String]) -> Measurement {
+        end_children_on_signal();
+        // If all elections fail, the table must not name the plot of an earlier run.
+        let _ = fs::remove_file(scratch.join(PLOT));
         Measurement {
             scratch: scratch.into(),
             arguments: arguments.into(),
@@ -57,7 +63,7 @@ impl Measurement {
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
         let mut process = Command::new(program);
         process.args([benchmark, "--exact"]).args(extent);
-        let ended = process.args(&self.arguments).output();
+        let ended = biglock_launcher::output(process.args(&self.arguments));
         let ended = ended.map_err(|error| format!("no process started: {error}"))?;
         let errors = String::from_utf8_lossy(&ended.stderr);
         self.output += &String::from_utf8_lossy(&ended.stdout);
@@ -108,6 +114,11 @@ impl Source for Measurement {
             }
         };
         figures.ok_or_else(|| "the run was too short for a sample".into())
+    }
+
+    fn files(&self) -> String {
+        let plots = (!has_flag("--noplot") && !has_flag("-n")).then(criterion_folder);
+        existing_files(&self.scratch, plots.as_deref()) + memory_note(&self.scratch)
     }
 
     fn load(&self) -> Load {

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::plot::PLOT;
 use super::rows::{COMMITS, ELECTIONS, Kind, Row, Section};
+use crate::election::rejected_note;
 use crate::failover::benchmarks::OUTAGES;
 use crate::failover::scenario::{Samples, Scenario};
 use crate::report::failovers::{
@@ -12,22 +12,22 @@ use crate::report::failovers::{
 };
 use crate::support::load::Load;
 use crate::support::plausibility::{Bound, no_ratio};
+use crate::support::processes::check_signals;
 use crate::support::results::{Commits, Elections};
-use crate::support::statistics::{Turns, median, quantile};
+use crate::support::statistics::{Turns, median, p99};
 use crate::support::table::{Table, micros, ratio, shortened};
-
-/// The file with criterion's output.
-pub(super) const OUTPUT: &str = "overview.txt";
 
 /// The figures of a row, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Figures {
     /// The samples beside their floor.
     pub turns: Turns,
-    /// The time that 99 % of the samples do not exceed.
-    pub p99: f64,
+    /// The time that 99 % of the samples do not exceed, if there are enough.
+    pub p99: Option<f64>,
     /// The floor without its durable write.
     pub messages: f64,
+    /// The number of invalid samples, which were repeated.
+    pub rejected: usize,
 }
 
 impl Figures {
@@ -35,8 +35,9 @@ impl Figures {
     pub fn of_elections(measured: &Elections) -> Option<Figures> {
         Some(Figures {
             turns: measured.majority.turns(&measured.raw_write)?,
-            p99: quantile(&measured.majority.measured, 0.99)?,
+            p99: p99(&measured.majority.measured),
             messages: median(&measured.majority.floor)?,
+            rejected: measured.rejected,
         })
     }
 
@@ -46,8 +47,9 @@ impl Figures {
         let times: Vec<u64> = measured.samples.iter().map(each).collect();
         Some(Figures {
             turns: Turns::of_times(&times, &measured.floor)?,
-            p99: quantile(&times, 0.99)?,
+            p99: p99(&times),
             messages: median(&measured.messages)?,
+            rejected: 0,
         })
     }
 
@@ -90,40 +92,37 @@ pub trait Source {
     /// Why it could not be measured.
     fn row(&mut self, row: &Row) -> Result<Figures, String>;
 
+    /// The lines about the files of the run, and about their disk.
+    fn files(&self) -> String;
+
     /// The load of the machine during all rows so far.
     fn load(&self) -> Load;
 }
 
-/// Prints the table, in parts as they are measured. `etcd` is that program, if installed.
+/// Prints the table, in parts as they are measured. `etcd` is that program, if installed. Returns
+/// the number of measurements that failed.
 ///
 /// # Errors
 /// If `out` can't be written.
 pub fn print(
     out: &mut impl Write,
-    scratch: &Path,
     etcd: Option<&Path>,
     source: &mut impl Source,
-) -> io::Result<()> {
+) -> io::Result<usize> {
     writeln!(
         out,
         "Biglock over UDP on loopback, in one to two minutes. benches/peers compares with raft-rs."
     )?;
     let mut rows = section(out, &ELECTIONS, source)?;
-    outages(out, etcd, source)?;
+    let failed_outages = outages(out, etcd, source)?;
     rows.extend(section(out, &COMMITS, source)?);
-    let target = scratch.parent().unwrap_or(scratch);
-    let plots = target.join("criterion/report/index.html");
-    writeln!(out, "\nPlots:  {}", plots.display())?;
-    writeln!(
-        out,
-        "Output: {}, and {PLOT} beside it",
-        scratch.join(OUTPUT).display()
-    )?;
+    write!(out, "\n{}", source.files())?;
     writeln!(
         out,
         "More:   docs/benchmarks.md; your own network: `cargo bench --bench situation -- --help`"
     )?;
-    write!(out, "{}", source.load().note(&rows))
+    write!(out, "{}", source.load().note(&rows))?;
+    Ok(ELECTIONS.rows.len() + COMMITS.rows.len() - rows.len() + failed_outages)
 }
 
 /// Returns the turns of the rows that were measured.
@@ -151,6 +150,7 @@ fn section(
             .filter_map(|(row, figures)| Some(figures.as_ref().ok()?.bound(row)))
             .collect();
         for (row, result) in results {
+            let rejected = result.as_ref().map_or(0, |figures| figures.rejected);
             let lines = match result {
                 Ok(figures) => {
                     measured.push(figures.turns);
@@ -163,7 +163,7 @@ fn section(
                 }
                 Err(why) => table.note(&row.label(), &format!("not measured: {why}")),
             };
-            writeln!(out, "{lines}")?;
+            write!(out, "{lines}\n{}", rejected_note(rejected))?;
         }
     }
     writeln!(
@@ -174,8 +174,13 @@ fn section(
     Ok(measured)
 }
 
-fn outages(out: &mut impl Write, etcd: Option<&Path>, source: &mut impl Source) -> io::Result<()> {
-    let table = outage_table();
+/// Returns the number of measurements that failed.
+fn outages(
+    out: &mut impl Write,
+    etcd: Option<&Path>,
+    source: &mut impl Source,
+) -> io::Result<usize> {
+    let (table, mut failed) = (outage_table(), 0);
     writeln!(out, "\n{OUTAGE_TITLE}\n{}", table.heading())?;
     let mut note = match etcd {
         Some(_) => "etcd has its best case: a client that retries through a survivor every 10 ms.",
@@ -192,18 +197,22 @@ fn outages(out: &mut impl Write, etcd: Option<&Path>, source: &mut impl Source) 
                     "{}",
                     table.note(&label, &format!("not measured: {why}"))
                 )?;
+                // A system without signals leaves these rows out.
+                failed += usize::from(check_signals().is_ok());
                 continue;
             }
         };
         let scenario = etcd.and_then(|program| row.etcd(program));
         let etcd = scenario.map_or(Ok(Samples::default()), |etcd| source.outages(&etcd));
         if let Err(why) = &etcd {
+            failed += 1;
             note = format!("etcd was not measured: {why}");
         }
         let cells = outage_cells(&biglock, &etcd.unwrap_or_default());
         writeln!(out, "{}", table.row(&label, cells))?;
     }
-    writeln!(out, "{CONDITIONS}\n{}", shortened(&format!("  {note}")))
+    writeln!(out, "{CONDITIONS}\n{}", shortened(&format!("  {note}")))?;
+    Ok(failed)
 }
 
 /// Why a process failed, from its output: the message of a panic, or else the last line.

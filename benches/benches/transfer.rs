@@ -1,0 +1,54 @@
+//! Times the transfer of leadership between three nodes. To measure your own storage or transport,
+//! copy this file to `benches/transfer.rs` of your package, edit `start`, and add to `Cargo.toml`:
+//!
+//! ```toml
+//! [dev-dependencies]
+//! criterion = "0.8"
+//!
+//! [[bench]]
+//! name = "transfer"
+//! harness = false
+//! ```
+//!
+//! Unlike an election after a timeout, a transfer has no wait and no pre-vote, and only one
+//! candidate. Instead, the successor first writes an empty entry, and the leader then tells it to
+//! campaign. So it takes about one sync and one message more, counted from the end of the timeout.
+
+use std::time::Duration;
+
+use biglock::{Config, LocalNetwork, MemoryStorage, Node};
+use criterion::{BatchSize, Criterion};
+
+/// Starts one node. Put your storage and your transport here.
+fn start(id: u64, network: &LocalNetwork) -> Node {
+    let (storage, transport) = (MemoryStorage::new(), network.transport(id));
+    let mut config = Config::new(id, [1, 2, 3]);
+    // A transfer fails after the longest timeout, and no pause should cause another election.
+    config.election_timeout_min = Duration::from_secs(2);
+    config.election_timeout_max = Duration::from_secs(4);
+    Node::start(config, storage, transport, ()).expect("the node starts")
+}
+
+fn main() {
+    let network = LocalNetwork::new();
+    let nodes = [1, 2, 3].map(|id| start(id, &network));
+    let mut criterion = Criterion::default().configure_from_args();
+    criterion.bench_function("transfer of leadership, 3 nodes", |bencher| {
+        // Not timed: all nodes learn of the leader, and apply its entries.
+        let settle = || {
+            for node in &nodes {
+                let limit = Duration::from_secs(60);
+                node.wait_for_leader(limit).expect("a leader in time");
+                node.read_barrier().expect("the leader replies");
+            }
+            nodes[0].leadership().leader.expect("the leader stays").0
+        };
+        // Timed: until the former leader knows the next one.
+        let transfer = |leader: u64| {
+            let transferred = nodes[leader as usize - 1].transfer_leadership(leader % 3 + 1);
+            transferred.expect("the next node wins")
+        };
+        bencher.iter_batched(settle, transfer, BatchSize::PerIteration);
+    });
+    criterion.final_summary();
+}

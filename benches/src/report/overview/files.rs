@@ -1,0 +1,41 @@
+//! The files that the table names.
+
+use std::env::var_os;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::plot::PLOT;
+
+/// The file with criterion's output.
+pub(super) const OUTPUT: &str = "overview.txt";
+
+/// The lines that name the files of a run. `criterion` is the folder of its plots, if it drew any.
+pub fn existing_files(scratch: &Path, criterion: Option<&Path>) -> String {
+    let existing = |path: PathBuf| std::path::absolute(path).ok().filter(|path| path.is_file());
+    let mut lines = String::new();
+    if let Some(plots) = criterion.and_then(|folder| existing(folder.join("report/index.html"))) {
+        lines += &format!("Plots:  {}\n", plots.display());
+    }
+    if let Some(output) = existing(scratch.join(OUTPUT)) {
+        let plot = existing(scratch.join(PLOT)).map(|_| format!(", and {PLOT} beside it"));
+        lines += &format!("Output: {}{}\n", output.display(), plot.unwrap_or_default());
+    }
+    lines
+}
+
+/// The folder that criterion chooses. It does not know cargo's `--target-dir` or `--target`.
+pub(super) fn criterion_folder() -> PathBuf {
+    let of_workspace = || {
+        let mut cargo = Command::new(var_os("CARGO")?);
+        cargo.args(["metadata", "--format-version=1", "--no-deps"]);
+        let metadata: Value = serde_json::from_slice(&cargo.output().ok()?.stdout).ok()?;
+        Some(metadata["target_directory"].as_str()?.into())
+    };
+    if let Some(home) = var_os("CRITERION_HOME") {
+        return home.into();
+    }
+    let target = var_os("CARGO_TARGET_DIR").or_else(of_workspace);
+    PathBuf::from(target.unwrap_or("target".into())).join("criterion")
+}

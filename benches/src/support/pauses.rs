@@ -1,0 +1,37 @@
+//! The pauses of the machine, as a thread sees them that only sleeps.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::processes::spawn;
+use super::results::nanos;
+use super::stopwatch::{now, pause};
+
+/// The time of one sleep. A pause seems shorter by up to this much.
+const SLEEP: Duration = Duration::from_millis(2);
+
+/// The handle of that thread, which ends when this is dropped.
+pub(crate) struct Pauses(Arc<AtomicU64>);
+
+impl Pauses {
+    pub(crate) fn watch() -> Pauses {
+        let longest = Arc::new(AtomicU64::new(0));
+        let (shared, mut woke) = (Arc::downgrade(&longest), now());
+        spawn("pauses", move || {
+            while let Some(longest) = shared.upgrade() {
+                pause(SLEEP);
+                // Each interval begins where the last one ended, so no pause falls between two.
+                let before = std::mem::replace(&mut woke, now());
+                let late = woke.since(before).saturating_sub(SLEEP);
+                longest.fetch_max(nanos(late), Ordering::Relaxed);
+            }
+        });
+        Pauses(longest)
+    }
+
+    /// The longest pause so far, in nanoseconds.
+    pub(crate) fn longest(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
