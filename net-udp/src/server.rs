@@ -57,6 +57,16 @@ pub(crate) struct Server {
     backup: BackupThread,
     /// The tag of this node, and whether it is final. Otherwise it is kept only for one turn.
     tag: Option<(ClusterTag, bool)>,
+    load: Option<Load>,
+}
+
+/// The requests of one turn of the receiver.
+#[derive(Default)]
+pub(crate) struct Load {
+    /// Their number, without pending duplicates.
+    pub(crate) begun: usize,
+    /// The pending requests that the last one has found.
+    pub(crate) pending: usize,
 }
 
 impl Server {
@@ -70,6 +80,7 @@ impl Server {
             is_leader_missed: false,
             backup: BackupThread::default(),
             tag: None,
+            load: None,
         }
     }
 
@@ -92,19 +103,21 @@ impl Server {
         };
         let id = (client, xid);
         let subject = leader_query::subject(xid, &ask);
-        let (is_full, is_new, has_subject) = self.link.enter(outside, "begin a request", |state| {
+        let (pending, is_new, has_subject) = self.link.enter(outside, "begin a request", |state| {
             let is_answered = state.long.answers(from, id);
             if subject.is_some() || is_answered {
                 state.long.permit_handshake(from);
             }
             let pending = &mut state.requests.pending;
             let has_subject = subject.is_some_and(|xid| pending.contains(&(client, xid)));
-            let is_full = pending.len() >= MAX_PENDING;
-            (is_full, !is_answered && pending.insert(id), has_subject)
+            let count = pending.len();
+            (count, !is_answered && pending.insert(id), has_subject)
         });
         if !is_new {
             return;
         }
+        let load = self.load.get_or_insert_default();
+        (load.begun, load.pending) = (load.begun + 1, pending);
         let open = OpenRequest {
             link: self.link.clone(),
             id,
@@ -125,7 +138,7 @@ impl Server {
         }
         let started = match ask {
             _ if subject.is_some() => return self.answer_query(outside, &open, has_subject),
-            _ if is_full => Err(Outcome::Busy),
+            _ if pending >= MAX_PENDING => Err(Outcome::Busy),
             AnyAsk::Session(request) => return self.batch.push((request, open)),
             AnyAsk::Read(question) => {
                 match self.reader.clone() {
@@ -139,7 +152,7 @@ impl Server {
                 }
             }
             AnyAsk::Members => {
-                let (leader, members) = (self.inbox.status(outside).leader, Default::default());
+                let (leader, members) = (self.leader(outside), Default::default());
                 self.read(outside, &open, move |outside, open| {
                     open.reply(outside, Outcome::Members { members, leader })
                 })
@@ -167,6 +180,11 @@ impl Server {
         if let Err(outcome) = started {
             self.reply_now(outside, &open, outcome);
         }
+    }
+
+    /// `None` if no request has begun since the previous call.
+    pub(crate) fn take_load(&mut self) -> Option<Load> {
+        self.load.take()
     }
 
     fn tag(&mut self, outside: &mut Outside) -> ClusterTag {

@@ -5,7 +5,7 @@ mod config;
 mod handle;
 mod lookups;
 mod process_checks;
-mod receiver;
+pub(crate) mod receiver;
 mod sender;
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,10 @@
 //! The receiver thread. It also processes what it receives, as far as the node does not use other
 //! threads.
 
+pub(crate) mod backlog;
+mod load_watch;
 mod messages;
+mod overload;
 #[cfg(test)]
 mod tests;
 mod wrong_keys;
@@ -25,6 +28,8 @@ use crate::locked_state::{TransportState, WaiterKind};
 use crate::server::{Reader, Server};
 use crate::socket::batch::{BATCH_BUFFER, Batch};
 use crate::socket::{ReceivedBatch, is_timeout};
+use backlog::Arrival;
+use overload::Overload;
 use wrong_keys::{Mismatch, WrongKeys};
 
 /// The maximum memory for incomplete messages of nodes, and for those of clients, in bytes.
@@ -72,6 +77,7 @@ pub struct Receiver {
     contradicted: bool,
     wrong_keys: WrongKeys,
     dropped: DroppedMessages,
+    overload: Overload,
 }
 
 impl Receiver {
@@ -92,42 +98,66 @@ impl Receiver {
             contradicted: false,
             wrong_keys: WrongKeys::default(),
             dropped: DroppedMessages::default(),
+            overload: Overload::default(),
         }
     }
 
     /// Waits for datagrams, and processes them. Returns false when the transport stops. It checks
     /// that after each batch and each timeout, so every wake-up after a stop ends the thread.
+    /// It does not wait while requests remain from an overload.
     pub fn turn(&mut self, outside: &mut Outside) -> bool {
         let mut buffer = std::mem::take(&mut self.buffer);
         let begin = self.link.now();
         if self.link.keys.is_some() && begin >= self.renewal {
             self.renew_tickets(outside, begin);
         }
+        let mut result = Ok(());
+        if !self.overload.has_backlog() {
+            result = self.receive(outside, &mut buffer, begin);
+        }
+        if result.is_ok() && self.overload.has_backlog() {
+            result = self.catch_up(outside, &mut buffer);
+        }
+        self.server.watch_leader(outside);
+        self.watch_load(begin);
+        self.buffer = buffer;
+        result.is_ok()
+    }
+
+    /// Waits for a batch, and processes it with those that may share its work.
+    fn receive(
+        &mut self,
+        outside: &mut Outside,
+        buffer: &mut [u8],
+        begin: Time,
+    ) -> Result<(), Stopping> {
         let received = self
             .link
             .socket()
-            .and_then(|socket| socket.receive_batch(&mut buffer, self.soon));
+            .and_then(|socket| socket.receive_batch(buffer, self.soon));
         self.soon = self.link.now().since(begin) < SOON;
-        let result = match received {
+        match received {
             Ok(first) => {
                 self.failures = 0;
                 self.expects_more = false;
-                let mut result = self.admit_batch(outside, &buffer, first).map(drop);
+                let mut result = self.admit_batch(outside, buffer, first).map(drop);
                 // The first message does not wait for a check for more datagrams.
                 self.deliver_entries(outside);
                 if self.expects_more {
-                    result = result.and_then(|()| self.drain(outside, &mut buffer));
-                    self.send_acks(outside);
-                    self.deliver_entries(outside);
-                    self.server.propose(outside);
+                    result = result.and_then(|()| self.drain(outside, buffer).map(drop));
+                    self.flush(outside);
                 }
                 result
             }
             Err(error) => self.pause(outside, &error),
-        };
-        self.server.watch_leader(outside);
-        self.buffer = buffer;
-        result.is_ok()
+        }
+    }
+
+    /// Does the work that the latest datagrams share.
+    fn flush(&mut self, outside: &mut Outside) {
+        self.send_acks(outside);
+        self.deliver_entries(outside);
+        self.server.propose(outside);
     }
 
     /// The memory of incomplete long messages, in bytes.
@@ -176,18 +206,19 @@ impl Receiver {
 
     /// Processes the datagrams that have already arrived, up to a limit, without waiting for more.
     /// Commands of clients that arrive together share a critical section, a disk write and a
-    /// message. So do messages with log entries, and their reply.
+    /// message. So do messages with log entries, and their reply. Returns whether more may wait.
     #[inline(never)]
-    fn drain(&mut self, outside: &mut Outside, buffer: &mut [u8]) -> Result<(), Stopping> {
+    fn drain(&mut self, outside: &mut Outside, buffer: &mut [u8]) -> Result<bool, Stopping> {
         let mut count = 0;
         while count < MAX_DRAINED {
             let socket = self.link.socket().ok();
             let Some(next) = socket.and_then(|socket| socket.receive_batch_now(buffer)) else {
-                break;
+                self.overload.on_empty_socket();
+                return Ok(false);
             };
             count += self.admit_batch(outside, buffer, next)?;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Processes all datagrams of a batch, which may be of any kind. Returns their number.
@@ -321,10 +352,13 @@ impl Receiver {
         if let Ok(report) = codec::decode_report(datagram, cluster) {
             self.link.on_status_report(outside, report.status.id);
         } else if let Some(request) = codec::decode_client_request(datagram, cluster)? {
-            // A request may call user code, which must not delay a reply to the leader.
-            self.deliver_entries(outside);
-            let long_reply = codec::accepts_long_reply(datagram);
-            self.server.handle(outside, request, from, long_reply);
+            let arrival = Arrival {
+                request,
+                from,
+                long_reply: codec::accepts_long_reply(datagram),
+                length: datagram.len(),
+            };
+            self.serve_or_queue(outside, arrival);
             self.expects_more = true;
         } else if let Request::Messages(messages) = codec::decode_request(datagram, cluster)? {
             self.bytes += datagram.len();
@@ -396,6 +430,7 @@ impl Receiver {
                 self.deliver_from(outside, from, to, messages.into_iter().map(Ok))?;
             }
             Content::Request(request) if from.0 == NO_NODE => {
+                // It bypasses the backlog, where a drop would waste the whole transfer.
                 self.deliver_entries(outside);
                 self.server.handle(outside, request, from.1, true);
             }

@@ -1,11 +1,15 @@
 //! The turns of a receiver on a socket whose datagrams the test provides.
 
+mod overload;
+
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock, mpsc};
 
+use biglock::node::NodeThreads;
 use biglock::raft::{Body, HeartbeatRound, Position};
-use biglock::{Clock, Entry, Payload, Receive, Term, Transport};
+use biglock::{Clock, Config, Entry, MemoryStorage, Node, Payload, Receive, Term, Transport};
+use biglock_doubles::HookedTransport;
 
 use super::*;
 use crate::authentication::Tickets;
@@ -23,9 +27,9 @@ fn peer() -> SocketAddr {
     ([127, 0, 0, 2], 2).into()
 }
 
-/// The socket and the node of the receiver.
+/// The socket and the node of the receiver. The requests of clients go to an idle node.
 #[derive(Default)]
-struct Fake(Mutex<Records>);
+struct Fake(Mutex<Records>, OnceLock<(Inbox, Node)>);
 
 #[derive(Default)]
 struct Records {
@@ -93,6 +97,23 @@ impl Receive for Fake {
     }
 
     fn receiver_panicked(&self) {}
+
+    fn node(&self) -> Option<&NodeThreads> {
+        Some(self.1.get_or_init(idle_node).0.node())
+    }
+}
+
+/// A node whose clock stands still, so it knows no leader.
+fn idle_node() -> (Inbox, Node) {
+    let mut config = Config::new(1, [1, 2]);
+    config.clock = Clock::manual();
+    let (started, inboxes) = mpsc::channel();
+    let transport = HookedTransport::unconnected().on_start(move |_, inbox| {
+        started.send(inbox).unwrap();
+        Ok(())
+    });
+    let node = Node::start(config, MemoryStorage::new(), transport, ()).unwrap();
+    (inboxes.try_recv().unwrap(), node)
 }
 
 /// Node 1, which listens on all addresses and knows no other node.
@@ -202,20 +223,20 @@ struct Pair {
     receiver: Receiver,
     keys: Option<Keys>,
     tickets: Tickets,
-    _transport: UdpTransport,
+    transport: UdpTransport,
 }
 
 impl Pair {
     fn new(has_keys: bool) -> Pair {
         let keys = has_keys.then(|| Keys::new(["0123456789abcdef0123456789abcdef"]).unwrap());
-        let (fake, _transport, receiver) = start_with_keys(Vec::new(), keys.clone());
+        let (fake, transport, receiver) = start_with_keys(Vec::new(), keys.clone());
         let tickets = Tickets::new(2);
         let mut pair = Pair {
             fake,
             receiver,
             keys,
             tickets,
-            _transport,
+            transport,
         };
         for _ in 0..2 {
             pair.turn_with(&[Vec::new()]);

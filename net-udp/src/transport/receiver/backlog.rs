@@ -1,0 +1,112 @@
+//! The requests that an overloaded receiver has read, but not yet served. A plain value.
+//!
+//! In the socket, they would delay the messages of other nodes until the leader loses its majority.
+//! Here, their copies also take no room and cause no work. For its client, a dropped request is a
+//! lost datagram.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use biglock::Time;
+
+use crate::codec::cluster_tag::ClusterTag;
+use crate::codec::{AnyAsk, ClientRequest, leader_query};
+use crate::locked_state::requests::RequestId;
+
+/// The datagrams that the receiver may read for each request that it takes from here.
+pub(crate) const READ_AHEAD: usize = 16;
+
+/// The maximum memory of all requests, and what each needs beyond its datagram, in bytes.
+const MAX_BYTES: usize = 16 << 20;
+const OVERHEAD: usize = 384;
+
+/// An older request is dropped. The first command of a client needs two requests, and both must
+/// fit into the default timeout.
+const MAX_AGE: Duration = Duration::from_secs(4);
+
+/// A request that has arrived as one datagram.
+pub(crate) struct Arrival {
+    pub(crate) request: ClientRequest<AnyAsk>,
+    pub(crate) from: SocketAddr,
+    pub(crate) long_reply: bool,
+    /// The length of the datagram.
+    pub(crate) length: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct Backlog {
+    /// The requests by their places, each with the time at which it was read.
+    queue: BTreeMap<u64, (Time, Arrival)>,
+    places: BTreeMap<RequestId, u64>,
+    next_place: u64,
+    bytes: usize,
+}
+
+impl Arrival {
+    /// Whether a [`Client`](crate::Client) has sent it, which makes one call at a time. Other
+    /// programs may have several open requests.
+    fn is_tagged(&self) -> bool {
+        ClusterTag::read(self.request.client, self.request.xid).is_some()
+    }
+
+    /// The same for all copies, although a new client changes its tag between them.
+    fn id(&self) -> RequestId {
+        let ClientRequest { client, xid, .. } = self.request;
+        if self.is_tagged() {
+            (client, ClusterTag::UNKNOWN.write(xid))
+        } else {
+            (client, xid)
+        }
+    }
+}
+
+impl Backlog {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Adds a request if there is room. A copy takes the place of the earlier one.
+    pub(crate) fn push(&mut self, now: Time, arrival: Arrival) {
+        let id @ (client, xid) = arrival.id();
+        // The client's previous call has ended. Number 0 belongs to no call.
+        if arrival.is_tagged() && xid as u32 > 1 {
+            self.remove((client, xid - 1));
+            self.remove((client, leader_query::xid(xid - 1)));
+        }
+        let (place, since) = self.remove(id).unwrap_or((self.next_place, now));
+        if self.bytes + arrival.length + OVERHEAD <= MAX_BYTES {
+            self.bytes += arrival.length + OVERHEAD;
+            self.next_place += 1;
+            self.places.insert(id, place);
+            self.queue.insert(place, (since, arrival));
+        }
+    }
+
+    /// Takes the oldest request that is not too old.
+    pub(crate) fn pop(&mut self, now: Time) -> Option<Arrival> {
+        loop {
+            let (_, (since, arrival)) = self.queue.pop_first()?;
+            self.places.remove(&arrival.id());
+            self.bytes -= arrival.length + OVERHEAD;
+            if now.since(since) <= MAX_AGE {
+                return Some(arrival);
+            }
+        }
+    }
+
+    /// Drops a request. Returns its place and its time.
+    fn remove(&mut self, id: RequestId) -> Option<(u64, Time)> {
+        let place = self.places.remove(&id)?;
+        let (since, arrival) = self.queue.remove(&place)?;
+        self.bytes -= arrival.length + OVERHEAD;
+        Some((place, since))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,93 @@
+//! Decides when to warn about an overload. A plain value.
+
+use std::time::Duration;
+
+use biglock::Time;
+
+/// Fewer waiting requests are no overload, however slow the node is.
+const MANY: usize = 300;
+
+/// An overload has many waiting requests for this period, without a longer gap.
+const PERIOD: Duration = Duration::from_secs(5);
+const GAP: Duration = Duration::from_secs(2);
+
+/// The node also needs this time to serve as many requests as wait on average.
+const SLOW: Duration = Duration::from_millis(200);
+
+/// An overload that returns within this time causes no further warning.
+const CALM: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) struct LoadWatch {
+    period: Option<Period>,
+    silent_until: Time,
+}
+
+#[derive(Default)]
+struct Period {
+    begun: Time,
+    /// When many requests last waited.
+    latest: Time,
+    served: u64,
+    /// The sum of the waiting requests that each served one has found.
+    waiting: u64,
+}
+
+impl LoadWatch {
+    /// Records a turn of the receiver. Returns the mean number of waiting requests if a warning is
+    /// due.
+    pub(super) fn record(&mut self, now: Time, served: usize, waiting: usize) -> Option<u64> {
+        self.period.take_if(|period| now > period.latest + GAP);
+        if waiting >= MANY {
+            let new = Period {
+                begun: now,
+                ..Period::default()
+            };
+            self.period.get_or_insert(new).latest = now;
+        }
+        let period = self.period.as_mut()?;
+        period.served += served as u64;
+        period.waiting += served as u64 * waiting as u64;
+        let period = self.period.take_if(|it| it.latest >= it.begun + PERIOD)?;
+        let mean = period.waiting.checked_div(period.served)?;
+        if now
+            .since(period.begun)
+            .mul_f64(mean as f64 / period.served as f64)
+            < SLOW
+        {
+            return None;
+        }
+        (std::mem::replace(&mut self.silent_until, now + CALM) <= now).then_some(mean)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each phase has its seconds, the requests that are served in each, and those that wait.
+    fn warnings(phases: &[(usize, usize, usize)]) -> Vec<u64> {
+        let turns = phases
+            .iter()
+            .flat_map(|&(seconds, rate, waiting)| vec![(rate / 10, waiting); 10 * seconds]);
+        let mut watch = LoadWatch::default();
+        let record = |((served, waiting), turn): (_, u64)| {
+            watch.record(Time::from_millis(100 * turn), served, waiting)
+        };
+        turns.zip(0..).filter_map(record).collect()
+    }
+
+    #[test]
+    fn only_a_lasting_overload_causes_a_warning_and_only_one() {
+        let (overload, calm) = (
+            |seconds| (seconds, 3000, 2000),
+            |seconds| (seconds, 3000, 10),
+        );
+        assert_eq!(warnings(&[overload(600)]), [2000]);
+        assert_eq!(warnings(&[overload(6), calm(30), overload(6)]), [2000]);
+        assert_eq!(warnings(&[overload(6), calm(60), overload(6)]), [2000; 2]);
+        assert!(warnings(&[overload(4), calm(3), overload(4)]).is_empty());
+        assert!(warnings(&[(60, 20_000, 1000)]).is_empty(), "a fast node");
+        assert!(warnings(&[(60, 100, 256)]).is_empty(), "few clients");
+    }
+}

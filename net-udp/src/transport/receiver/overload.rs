@@ -1,0 +1,90 @@
+//! What the receiver does if requests arrive faster than it serves them: it reads ahead, processes
+//! all other datagrams at once, and serves the requests from a [`Backlog`].
+
+use biglock::{Outside, Time};
+
+use super::backlog::{Arrival, Backlog, READ_AHEAD};
+use super::load_watch::LoadWatch;
+use super::{MAX_DRAINED, Receiver, Stopping};
+use crate::compat::log_targets::RECEIVER;
+
+/// The requests that are served in the order of the socket, unless that is empty in between.
+pub(super) const MAX_IN_A_ROW: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Overload {
+    backlog: Backlog,
+    /// The requests that were served at once since the socket was last empty.
+    in_a_row: usize,
+    watch: LoadWatch,
+}
+
+impl Overload {
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    pub(super) fn on_empty_socket(&mut self) {
+        self.in_a_row = 0;
+    }
+}
+
+impl Receiver {
+    pub(super) fn serve_or_queue(&mut self, outside: &mut Outside, arrival: Arrival) {
+        if self.overload.has_backlog() || self.overload.in_a_row == MAX_IN_A_ROW {
+            self.overload.backlog.push(self.link.now(), arrival);
+        } else {
+            self.overload.in_a_row += 1;
+            self.serve(outside, arrival);
+        }
+    }
+
+    /// Reads what has arrived, and serves the oldest requests. Both have a limit, so that the turn
+    /// ends.
+    #[cold]
+    pub(super) fn catch_up(
+        &mut self,
+        outside: &mut Outside,
+        buffer: &mut [u8],
+    ) -> Result<(), Stopping> {
+        for _ in 0..READ_AHEAD {
+            let has_more = self.drain(outside, buffer);
+            self.flush(outside);
+            if !has_more? {
+                break;
+            }
+        }
+        let now = self.link.now();
+        for _ in 0..MAX_DRAINED {
+            let Some(arrival) = self.overload.backlog.pop(now) else {
+                break;
+            };
+            self.serve(outside, arrival);
+        }
+        self.server.propose(outside);
+        Ok(())
+    }
+
+    /// Warns about a lasting overload. Requests wait in the backlog, or for the node's threads.
+    pub(super) fn watch_load(&mut self, now: Time) {
+        let Some(load) = self.server.take_load() else {
+            return;
+        };
+        let waiting = load.pending + self.overload.backlog.len();
+        if let Some(waiting) = self.overload.watch.record(now, load.begun, waiting) {
+            tracing::warn!(
+                target: RECEIVER,
+                node = self.link.id.0,
+                waiting,
+                "the node is overloaded, so calls are slow and may time out: give the nodes more \
+                 processor time or faster disks, or make fewer calls at once, as with a `ClientPool`"
+            );
+        }
+    }
+
+    fn serve(&mut self, outside: &mut Outside, arrival: Arrival) {
+        // A request may call user code, which must not delay a reply to the leader.
+        self.deliver_entries(outside);
+        (self.server).handle(outside, arrival.request, arrival.from, arrival.long_reply);
+    }
+}
