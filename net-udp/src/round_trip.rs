@@ -59,6 +59,15 @@ impl ReplyTimer {
     pub(crate) fn back_off(&mut self) {
         self.timeout = LONGEST.min(self.timeout * 2);
     }
+
+    /// Raises the timeout to this time, until the next measurement.
+    pub(crate) fn raise(&mut self, time: Duration) {
+        self.timeout = time.clamp(self.timeout, LONGEST);
+    }
+
+    pub(crate) fn is_measured(&self) -> bool {
+        !self.round_trip.mean.is_zero()
+    }
 }
 
 #[cfg(test)]

@@ -241,20 +241,25 @@ impl<'a> Call<'a> {
     }
 
     fn learn_from_answer(&mut self, now: Time, outcome: &Outcome) {
-        self.client.is_overdue = false;
+        (self.client.is_overdue, self.client.answer_time) = (false, Duration::ZERO);
         if matches!(outcome, Outcome::Session(SessionReply::Opened { .. })) {
             self.client.has_left_session = false;
         }
         if !self.request.is_long() {
             // An answer that arrives within one burst begins when it ends.
             let (at, sent) = self.answer_begun.unwrap_or((now, self.sent));
+            let address = self.client.servers.address(self.destination.node);
+            let sent_at = address.and_then(|to| self.records.sent_at(to));
             let answered = Answered {
                 time: at.since(self.search.begun()),
                 sent,
+                since_copy: at.since(sent_at.unwrap_or(at)),
                 size: outcome.size() as usize,
-                is_typical: self.search.is_typical(),
+                is_typical: self.search.is_typical(sent),
+                call_timeout: self.client.config.timeout,
             };
             self.client.timers.learn(self.request.writes(), &answered);
+            self.client.answer_time = answered.time;
         }
         self.client.refresh_members(now, &self.request);
     }

@@ -31,6 +31,8 @@ pub(super) struct Records {
 struct Record {
     /// Whether a copy of the request was sent or reported here, and has not been refused since.
     may_have_copy: bool,
+    /// When the latest copy was sent.
+    sent_at: Option<Time>,
     /// What the node has last done with that copy.
     activity: Option<Activity>,
     /// The most telling refusal that gave the search no leader to follow.
@@ -90,7 +92,7 @@ impl Records {
 
     pub(super) fn on_sent(&mut self, now: Time, to: SocketAddr) {
         let record = self.by_address.entry(to).or_default();
-        record.may_have_copy = true;
+        (record.may_have_copy, record.sent_at) = (true, Some(now));
         // A node acknowledges each copy, so the time between two copies is no gap of the link. The
         // fragments of an answer do not depend on further copies.
         if let Some(activity) = &mut record.activity
@@ -98,6 +100,11 @@ impl Records {
         {
             activity.at = now;
         }
+    }
+
+    /// When the latest copy was sent to this address.
+    pub(super) fn sent_at(&self, to: SocketAddr) -> Option<Time> {
+        self.by_address.get(&to)?.sent_at
     }
 
     /// No node of the client's cluster listens at this address.

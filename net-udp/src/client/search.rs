@@ -13,6 +13,8 @@
 //!    answer arrives, only the pauses between its parts count.
 //! 8. A request for any node stays with the sender of the [preferred answer](super::answers). If
 //!    that is too slow, the others get the request in turn: each twice, because it may be lost.
+//! 9. A slow leader gets fewer datagrams. If earlier replies were slow, a short request stays there
+//!    beyond its first timeout. If the leader outlasts a failover, the waits double further.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,6 +28,9 @@ use crate::round_trip::{LONGEST, SHORTEST, UNMEASURED};
 /// The time between two timeouts doubles up to this limit. Later it is a quarter of the time that
 /// the search has taken.
 const DOUBLING_LIMIT: Duration = Duration::from_millis(160);
+
+/// With the default timeouts, no node names a failed leader for this long.
+const FAILOVER: Duration = Duration::from_millis(750);
 
 /// How often a request follows a named leader between two timeouts. Nodes may contradict each
 /// other for a while.
@@ -184,9 +189,10 @@ impl Search {
         self.current
     }
 
-    /// Whether the time of this request shows how long the cluster usually takes.
-    pub(super) fn is_typical(&self) -> bool {
-        self.tried.len() == 1 && !self.is_long() && self.is_open()
+    /// Whether the time of a request with so many copies shows how long the cluster usually takes.
+    pub(super) fn is_typical(&self, sent: u32) -> bool {
+        let has_searched = self.tried.len() != 1 || sent > 1 && self.searches_by_queries();
+        !has_searched && !self.is_long() && self.is_open()
     }
 
     /// Replaces the nodes that have an address.
@@ -493,14 +499,32 @@ impl Search {
         let grown = (silence / 4)
             .max(2 * self.longest_sender_gap)
             .min(taken / 4);
-        let wait = taken
-            .min(DOUBLING_LIMIT.max(grown))
-            .clamp(at_least, LONGEST);
+        let limit = if self.has_slow_leader(taken) {
+            LONGEST
+        } else {
+            DOUBLING_LIMIT.max(grown)
+        };
+        let wait = taken.min(limit).clamp(at_least, LONGEST);
         wait.mul_f64(self.info.jitter)
+    }
+
+    /// Whether the other nodes get only queries at the first timeout, and no copy (rule 9).
+    fn searches_by_queries(&self) -> bool {
+        let was_slow = self.info.target == Target::Leader && self.info.timeout > UNMEASURED;
+        was_slow && self.nodes.len() > 1 && !self.is_long()
+    }
+
+    /// Whether a short request waits at a node that still leads after this time (rule 9).
+    fn has_slow_leader(&self, taken: Duration) -> bool {
+        let is_at_leader = self.named_leader == Some(self.current) && self.is_open();
+        is_at_leader && taken >= FAILOVER && !self.is_long()
     }
 
     /// The grace for a long message includes two timeouts, so that the node can answer a query.
     fn grace_end_from(&self, now: Time) -> Time {
+        if self.searches_by_queries() {
+            return now + self.info.timeout * 2;
+        }
         let timeouts = self.interval(now, self.info.timeout) * 2;
         let long = self.info.long.map(|work| timeouts + work);
         now + UNMEASURED.max(long.unwrap_or_default())

@@ -25,6 +25,11 @@ use crate::fragment::Reassembler;
 /// While a client is in use, it asks for the members at this interval.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A list costs the cluster as much as a read. So if answers are slow, the interval grows to the
+/// time of this many calls, up to the limit.
+const CALLS_PER_LIST: u32 = 10;
+const MAX_MEMBERS_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The number of the requests that belong to no call. No call has it, so their replies end none.
 const BACKGROUND_XID: u64 = 0;
 
@@ -44,8 +49,12 @@ pub(super) struct ClientState {
     pub(super) servers: Servers,
     /// The node at which a call begins: usually the one that answered the previous call.
     pub(super) first_node: NodeId,
-    /// The node that was asked for the members last, and when to ask it again.
-    members_due: Option<(NodeId, Time)>,
+    /// The node that was asked for the members last, and the time of that.
+    members_asked: Option<(NodeId, Time)>,
+    /// Whether a list of the members of the client's cluster has arrived.
+    pub(super) has_members: bool,
+    /// The time until the latest answer began. Zero if its request was long.
+    pub(super) answer_time: Duration,
     pub(super) timers: Timers,
     /// Whether a reply has been late since the latest final answer, also in an earlier call.
     pub(super) is_overdue: bool,
@@ -104,7 +113,9 @@ impl ClientState {
             has_left_session: false,
             servers,
             first_node: NO_NODE,
-            members_due: None,
+            members_asked: None,
+            has_members: false,
+            answer_time: Duration::ZERO,
             timers: Timers::new(),
             is_overdue: false,
             reassembler: Reassembler::new(MAX_INCOMPLETE, for_transfers.u32(..)),
@@ -235,22 +246,29 @@ impl ClientState {
 
     /// Whether a node has answered a call of this client, and was asked for the members then.
     pub(super) fn has_asked_for_members(&self) -> bool {
-        self.members_due.is_some()
+        self.members_asked.is_some()
     }
 
     /// Asks the first node for the members, so that the client can go on when that node is gone.
     /// Sends nothing if the node was asked a moment ago, or if `request` asks for them itself.
     pub(super) fn refresh_members(&mut self, now: Time, request: &Request) {
-        let node = self.first_node;
-        if (self.members_due).is_some_and(|(asked, due)| asked == node && now < due) {
+        let (node, interval) = (self.first_node, self.members_interval());
+        if (self.members_asked).is_some_and(|(asked, at)| asked == node && now < at + interval) {
             return;
         }
-        self.members_due = Some((node, now + MEMBERS_INTERVAL));
+        self.members_asked = Some((node, now));
         if request.ask != AnyAsk::Members
             && let Some(to) = self.servers.address(node)
         {
             self.request_members(to, self.binding.tag());
         }
+    }
+
+    fn members_interval(&self) -> Duration {
+        if !self.has_members {
+            return MEMBERS_INTERVAL;
+        }
+        (self.answer_time * CALLS_PER_LIST).clamp(MEMBERS_INTERVAL, MAX_MEMBERS_INTERVAL)
     }
 
     fn request_members(&mut self, to: SocketAddr, tag: ClusterTag) {

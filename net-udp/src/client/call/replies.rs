@@ -105,7 +105,7 @@ impl Call<'_> {
             %source, "another cluster has replaced that of this client"
         );
         self.client.servers.set_members(&BTreeMap::new());
-        self.client.has_left_session = true;
+        (self.client.has_left_session, self.client.has_members) = (true, false);
     }
 
     /// Stores what a reply shows about the addresses of the nodes, and corrects the search.
@@ -113,7 +113,10 @@ impl Call<'_> {
         let servers = &mut self.client.servers;
         servers.on_reply(from, source);
         match outcome {
-            Outcome::Members { members, .. } => servers.set_members(members),
+            Outcome::Members { members, .. } => {
+                servers.set_members(members);
+                self.client.has_members = true;
+            }
             &Outcome::NotLeader {
                 leader: Some((leader, address)),
             } => servers.learn(leader, address),

@@ -1,5 +1,7 @@
 //! Calls without a socket. `tests/client/tables` has the combinations of their inputs.
 
+mod overload;
+
 use super::receive::Arrived;
 use super::*;
 use crate::ClientConfig;

@@ -170,6 +170,14 @@ fn a_slow_command_stays_at_its_node_and_a_long_one_is_sent_once() {
 }
 
 #[test]
+fn a_slow_leader_gets_a_copy_each_second_and_no_follower_gets_one() {
+    let mut case = Case::new(Leader::Slow, 4000);
+    case.info.timeout = Duration::from_millis(400);
+    // At 0, 0.4, 0.8, 1.6, 2.6 and 3.6 seconds.
+    assert_eq!(requests(&case.run().1), [ONE; 6]);
+}
+
+#[test]
 fn a_read_leaves_a_node_that_ignores_a_query_or_has_ended() {
     for (leader, millis) in [(Leader::Silent, 10), (Leader::Killed, 0)] {
         let mut case = Case::new(leader, 1000);
