@@ -10,6 +10,7 @@ mod nodes;
 mod program;
 mod report;
 mod rows;
+mod shares;
 #[cfg(test)]
 mod tests;
 mod turn;
@@ -19,7 +20,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use biglock_benches::measures;
+use biglock_benches::support::disk::memory_note;
 use biglock_benches::support::load::{Load, Ticks};
+use biglock_benches::support::processes::end_children_on_signal;
 use clap::Parser;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
@@ -60,7 +63,7 @@ struct Arguments {
 /// Measures and prints the rows that the command line selects. The data are under `scratch`.
 ///
 /// # Errors
-/// If a filter selects nothing, a cluster does not start, or a node ends.
+/// If a filter selects nothing. After the table, if a cluster, a node or a call has failed.
 pub fn run(scratch: &Path) -> Result<()> {
     let arguments = Arguments::parse();
     let rows = rows::select(&arguments.rows)?;
@@ -68,6 +71,7 @@ pub fn run(scratch: &Path) -> Result<()> {
         rows.iter().for_each(|row| println!("{row}"));
         return Ok(());
     }
+    end_children_on_signal();
     let (turns, seconds) = if arguments.quick { (1, 1) } else { (3, 4) };
     let turns = arguments.turns.map_or(turns, usize::from);
     let time = Duration::from_secs(seconds);
@@ -82,7 +86,13 @@ pub fn run(scratch: &Path) -> Result<()> {
             (program, Network::Loopback)
         }
     };
-    let site = Site { network, scratch };
+    let shares = shares::check();
+    report::shares(&shares);
+    let site = Site {
+        network,
+        scratch,
+        has_shares: shares.is_ok(),
+    };
     let mut stores = vec![biglock::store(program)];
     match find_etcd() {
         Ok(etcd) => stores.push(etcd),
@@ -91,10 +101,21 @@ pub fn run(scratch: &Path) -> Result<()> {
     allow_many_sockets();
     report::heading(&stores, &site.network, turns, time)?;
     let begin = Ticks::now();
+    let mut failed = Vec::new();
     for row in rows {
-        report::row(row, &stores, &in_turns(&stores, row, turns, time, &site)?);
+        let figures = in_turns(&stores, row, turns, time, &site);
+        match &figures {
+            Ok(figures) => report::row(row, &stores, figures),
+            Err(why) => println!("{row} failed: {why}"),
+        }
+        if !figures.is_ok_and(|all| all.iter().all(Figures::is_success)) {
+            failed.push(row.to_string());
+        }
     }
-    print!("{}", Load::since(begin).note(&[]));
+    print!("{}{}", Load::since(begin).note(&[]), memory_note(scratch));
+    if !failed.is_empty() {
+        return Err(format!("these rows have errors or no calls: {}", failed.join(", ")).into());
+    }
     Ok(())
 }
 
@@ -110,7 +131,7 @@ fn in_turns(
     for _ in 0..turns {
         for (store, figures) in stores.iter().zip(&mut all) {
             let turn = turn::measure(store, row, time, site);
-            figures.push(turn.map_err(|why| format!("{}, {row}: {why}", store.name))?);
+            figures.push(turn.map_err(|why| format!("{}: {why}", store.name))?);
         }
     }
     Ok(all.into_iter().map(Figures::of_turns).collect())

@@ -28,6 +28,7 @@ pub(super) fn store(program: PathBuf) -> Store {
     Store {
         name: "Biglock",
         program,
+        clients: "Each client is a thread with its own socket.".into(),
         start,
     }
 }

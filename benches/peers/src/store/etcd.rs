@@ -29,6 +29,7 @@ pub(super) fn store(program: PathBuf) -> Store {
     Store {
         name: "etcd",
         program,
+        clients: format!("Clients are tasks. Up to {CLIENTS_PER_CONNECTION} share a connection."),
         start,
     }
 }

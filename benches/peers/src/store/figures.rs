@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use biglock_benches::support::statistics::{median, quantile};
+use biglock_benches::support::statistics::{median, p99};
 
 use super::calls::Call;
 
@@ -11,7 +11,8 @@ use super::calls::Call;
 pub(super) struct Figures {
     /// Successful calls per second.
     pub(super) rate: f64,
-    /// The latencies of successful calls, in nanoseconds.
+    /// The number of successful calls, and their latencies in nanoseconds.
+    pub(super) calls: usize,
     pub(super) median: Option<f64>,
     pub(super) p99: Option<f64>,
     pub(super) errors: usize,
@@ -32,12 +33,17 @@ impl Figures {
         let times = Vec::from_iter(counted.map(|call| (call.end - call.begin).as_nanos() as u64));
         Figures {
             rate: in_time.count() as f64 / (measured.end - measured.start).as_secs_f64(),
+            calls: times.len(),
             median: median(&times),
-            p99: quantile(&times, 0.99),
+            p99: p99(&times),
             errors: errors.clone().count(),
             one_error: errors.next().cloned(),
             ..Figures::default()
         }
+    }
+
+    pub(super) fn is_success(&self) -> bool {
+        self.calls > 0 && self.errors == 0
     }
 
     /// The turn with the median rate, with the errors, terms and peak memory of all turns.

@@ -10,6 +10,7 @@ use tempfile::TempDir;
 
 use super::Result;
 use super::network::Network;
+use super::shares::in_own_session;
 
 pub(super) const COUNT: usize = crate::NODES as usize;
 
@@ -17,6 +18,8 @@ pub(super) const COUNT: usize = crate::NODES as usize;
 pub(super) struct Site<'a> {
     pub(super) network: Network,
     pub(super) scratch: &'a Path,
+    /// Whether each node gets a [share](super::shares) of the processors.
+    pub(super) has_shares: bool,
 }
 
 /// Dropping this ends the processes, and then removes their files.
@@ -42,6 +45,9 @@ impl Nodes {
         for node in 0..COUNT {
             let data = node_folder(nodes.folder.path(), node);
             let (mut command, log) = (command(node, &data), data.with_extension("log"));
+            if site.has_shares {
+                command = in_own_session(&command);
+            }
             command.stdout(Stdio::null()).stderr(File::create(&log)?);
             let process = site.network.start(node, &mut command)?;
             nodes.processes.push((process, log));

@@ -1,7 +1,7 @@
 //! The measured programs: the build of ours, and their releases.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use serde_json::Value;
 
@@ -9,6 +9,7 @@ use super::Result;
 
 /// Builds `biglock` as a user does, in the main workspace. Returns its path.
 pub(super) fn build() -> Result<PathBuf> {
+    eprintln!("Building `biglock`. The first build takes some minutes.");
     let mut cargo = Command::new(env!("CARGO"));
     cargo
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
@@ -33,12 +34,14 @@ pub(super) fn release(program: &Path) -> Result<String> {
     Ok(text.lines().next().unwrap_or_default().into())
 }
 
-fn output(command: &mut Command) -> Result<String> {
-    let output = command.stderr(Stdio::inherit()).output();
+/// The standard output of a command that must succeed.
+pub(super) fn output(command: &mut Command) -> Result<String> {
+    let output = biglock_launcher::output(command);
     let program = command.get_program().display();
     let output = output.map_err(|why| format!("cannot start {program}: {why}"))?;
     if !output.status.success() {
-        return Err(format!("{program} failed: {}", output.status).into());
+        let why = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{program} failed: {}: {}", output.status, why.trim()).into());
     }
     Ok(String::from_utf8(output.stdout)?)
 }

@@ -15,7 +15,7 @@ fn table() -> Table {
     Table::new("load/bytes/clients", 18)
         .text("store", 7)
         .numbers(["per second", "median ms", "p99 ms"], 10)
-        .numbers(["errors"], 7)
+        .numbers(["calls", "errors"], 7)
         .numbers(["new terms", "peak MB"], 10)
         .numbers(["ratio"], 6)
 }
@@ -27,14 +27,31 @@ pub(super) fn buffer_limit() {
     }
 }
 
+pub(super) fn shares(check: &Result<()>) {
+    match check {
+        Ok(()) => {
+            println!("Each node has the same share of the processors as all clients together.")
+        }
+        Err(why) => println!(
+            "The nodes get no share of the processors, so many clients starve them: {why}."
+        ),
+    }
+}
+
 pub(super) fn heading(
     stores: &[Store],
     network: &Network,
     turns: usize,
     time: Duration,
 ) -> Result<()> {
-    for Store { program, .. } in stores {
-        println!("{} ({})", program::release(program)?, program.display());
+    for Store {
+        program, clients, ..
+    } in stores
+    {
+        // Cargo runs a benchmark in another folder than the user's.
+        let path = program.canonicalize().unwrap_or_else(|_| program.clone());
+        println!("{} ({})", program::release(program)?, path.display());
+        println!("    {clients}");
     }
     println!("The nodes communicate {}.", network.description());
     println!("\nSTORE, {NODES} durable processes, linearizable reads; turns: {turns} of {time:?}");
@@ -54,6 +71,7 @@ pub(super) fn row(row: Row, stores: &[Store], figures: &[Figures]) {
             number(figures.rate, 0),
             millis(figures.median),
             millis(figures.p99),
+            figures.calls.to_string(),
             figures.errors.to_string(),
             figures.new_terms.to_string(),
             number(figures.memory.map(|bytes| bytes as f64 / 1e6), 0),

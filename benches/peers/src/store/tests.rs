@@ -50,7 +50,47 @@ fn early_errors_and_late_replies_show_but_not_in_the_rate() {
     calls[0].error = Some("refused".into());
     let figures = Figures::of_calls(&calls, at(2)..at(6));
     assert_eq!((figures.rate, figures.errors), (0.5, 1));
-    assert_eq!((figures.median, figures.p99), (Some(1e9), Some(9e9)));
+    assert_eq!((figures.median, figures.calls), (Some(1e9), 3));
+    assert!(!figures.is_success());
+}
+
+#[test]
+fn a_p99_needs_a_hundred_calls_and_a_success_needs_one() {
+    let at = Duration::from_secs;
+    let late = |_| Call {
+        begin: at(0),
+        end: at(9),
+        error: None,
+    };
+    let judged = [0, 99, 100].map(|count| {
+        let figures = Figures::of_calls(&Vec::from_iter((0..count).map(late)), at(2)..at(6));
+        (figures.is_success(), figures.p99)
+    });
+    assert_eq!(judged, [(false, None), (true, None), (true, Some(9e9))]);
+}
+
+#[test]
+fn sessions_get_shares_only_outside_a_control_group_for_processors() {
+    // The setting, the groups of the process, and a file of the control groups.
+    for (setting, groups, file, has_shares) in [
+        ("1\n", "0::/a/b", "c/cpu.weight", true),
+        ("0\n", "0::/a/b", "c/cpu.weight", false),
+        ("1\n", "0::/a/b", "a/cpu.weight", false),
+        ("1\n", "0::/", "cpu.weight", false),
+        ("1\n", "2:cpuset:/a\n1:cpu:/", "cpu", true),
+        ("1\n", "1:cpu,cpuacct:/a", "cpu", false),
+    ] {
+        let read = |path: &Path| match path.file_name()?.to_str()? {
+            "sched_autogroup_enabled" => Some(setting.into()),
+            "cgroup" => Some(groups.into()),
+            _ => (path == Path::new("/sys/fs/cgroup").join(file)).then(String::new),
+        };
+        assert_eq!(
+            shares::check_scheduler(read).is_ok(),
+            has_shares,
+            "{groups}, {file}"
+        );
+    }
 }
 
 #[test]

@@ -21,6 +21,8 @@ const FILLING_CLIENTS: usize = 32;
 pub(super) struct Store {
     pub(super) name: &'static str,
     pub(super) program: PathBuf,
+    /// A sentence about its clients.
+    pub(super) clients: String,
     pub(super) start: fn(program: &Path, &Site<'_>, Row) -> Result<Cluster>,
 }
 
