@@ -260,6 +260,8 @@ impl<'a> Call<'a> {
             };
             self.client.timers.learn(self.request.writes(), &answered);
             self.client.answer_time = answered.time;
+        } else if self.request.writes() {
+            self.client.timers.on_long_write();
         }
         self.client.refresh_members(now, &self.request);
     }

@@ -57,6 +57,14 @@ impl Timers {
         self.reads.timeout.min(limit)
     }
 
+    /// A long command has got its answer. It is not measured, so the time of the session's opening
+    /// would stay the timeout of a client without short ones.
+    pub(super) fn on_long_write(&mut self) {
+        if !self.writes.is_measured() {
+            self.writes = ReplyTimer::new();
+        }
+    }
+
     pub(super) fn learn(&mut self, writes: bool, request: &Answered) {
         if writes {
             let is_slow = request.shows_slow_node(&self.writes);
@@ -119,7 +127,7 @@ mod tests {
             is_typical: sent == 1,
             call_timeout: ms(10_000),
         };
-        // The quick calls before, the time since the latest copy, and the timers of reads and writes.
+        // The quick calls before, the time since the copy, and the timers of reads and writes.
         for (quick, since_copy, expected) in [
             (50, 90, [10, 10]),
             (50, 1, [5, 5]),

@@ -41,3 +41,33 @@ fn an_unfinished_answer_leaves_room_for_another() {
     }
     assert!(matches!(last, Arrived::Reply(NodeId(2), _)));
 }
+
+#[test]
+fn a_long_command_corrects_the_timer_after_a_slow_opening() {
+    let address = SocketAddr::from(([127, 0, 0, 1], 1));
+    let config = ClientConfig::new(1, [(NodeId(1), address)]);
+    let (servers, timeout) = (Servers::new(&config, address, |_| false), config.timeout);
+    let client = &mut ClientState::new(config, servers, 1 << 20, fastrand::Rng::with_seed(1));
+    let time = 8 * UNMEASURED;
+    let opening = Answered {
+        time,
+        sent: 5,
+        since_copy: UNMEASURED,
+        size: 0,
+        is_typical: false,
+        call_timeout: timeout,
+    };
+    client.timers.learn(true, &opening);
+    assert_eq!(client.timers.reply_timeout(true, timeout), time);
+    let command = biglock::SessionRequest::Call {
+        session: 1,
+        sequence: 1,
+        seen: 0,
+        command: vec![7; 5000].into(),
+    };
+    let request = client.next_request(AnyAsk::Session(command)).unwrap();
+    let call = Call::new(Time::ZERO, client, request, Target::Leader, Time::NEVER);
+    let done = Outcome::Session(SessionReply::Done("".into()));
+    call.finish(Time::ZERO, End::Answered(done)).unwrap();
+    assert_eq!(client.timers.reply_timeout(true, timeout), UNMEASURED);
+}

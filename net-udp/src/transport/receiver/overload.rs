@@ -77,7 +77,7 @@ impl Receiver {
                 node = self.link.id.0,
                 waiting,
                 "the node is overloaded, so calls are slow and may time out: give the nodes more \
-                 processor time or faster disks, or make fewer calls at once, as with a `ClientPool`"
+                 processor time or faster disks, or make fewer calls at once, as in a `ClientPool`"
             );
         }
     }

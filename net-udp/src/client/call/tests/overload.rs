@@ -44,6 +44,9 @@ enum Fault {
     Loss(u8),
 }
 
+/// Each with its time, in milliseconds.
+type Faults = [(u64, Fault)];
+
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
@@ -57,7 +60,7 @@ const RECOVERY: u64 = 8000;
 const END: u64 = 16_000;
 
 /// Each with its end. All begin with a common start.
-const SITUATIONS: [(&str, &[(u64, Fault)], u64); 3] = [
+const SITUATIONS: [(&str, &Faults, u64); 3] = [
     ("start", &[], 0),
     (
         "pause",

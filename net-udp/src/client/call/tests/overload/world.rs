@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::caller::{self, Event, Port};
 use super::node::{Input, Node};
-use super::{Cell, Fault, address};
+use super::{Cell, Fault, Faults, address};
 use crate::client::outbox::Transmit;
 use crate::codec::{self, AnyAsk};
 use crate::transport::receiver::backlog::Arrival;
@@ -48,7 +48,7 @@ struct World {
 }
 
 /// All times are in milliseconds.
-pub(super) fn run(cell: &Cell, faults: &[(u64, Fault)], end: u64) -> Record {
+pub(super) fn run(cell: &Cell, faults: &Faults, end: u64) -> Record {
     let mut world = World {
         nodes: [1, 2, 3].map(|id| Node::new(id, cell)),
         events: BTreeMap::new(),
