@@ -6,8 +6,10 @@
 //! | `sender` | makes the handshake, finds the length of datagrams, sends one message at a time |
 //! | `retransmission` | sends a fragment again if later ones have arrived, or after a timeout |
 //! | `congestion` | adapts the bytes in flight to delay and loss, so that queues stay short |
+//! | `backoff` | suspends the offload after a lost batch |
 //! | `reassembly` | stores what has arrived, within a limit of memory, and acknowledges it |
 
+mod backoff;
 mod congestion;
 mod reassembly;
 mod retransmission;

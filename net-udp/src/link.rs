@@ -278,7 +278,7 @@ impl Link {
         with_joiner(|buffer, joiner| {
             let (mut header, mut own) = (None, None);
             for (position, (receiver, _, packet)) in packets.iter_mut().enumerate() {
-                let part = packet.part();
+                let (may_join, part) = (packet.may_join(), packet.part());
                 let Ok(datagram) = part.encode(buffer, self.cluster, self.id, receiver.id()) else {
                     continue;
                 };
@@ -286,7 +286,7 @@ impl Link {
                     (header, own) = self.address(outside, datagram, to);
                 }
                 self.seal(header, datagram, |bytes| {
-                    joiner.push(bytes, |batch| self.send_batch(batch, to, own));
+                    joiner.push(bytes, may_join, |batch| self.send_batch(batch, to, own));
                 });
             }
             joiner.flush(|batch| self.send_batch(batch, to, own));

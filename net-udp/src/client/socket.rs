@@ -109,9 +109,10 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
     fn send_parts(&mut self, cluster: u64, packets: Vec<Packet>, to: SocketAddr) {
         with_joiner(|buffer, joiner| {
             for mut packet in packets {
+                let may_join = packet.may_join();
                 if let Ok(datagram) = packet.part().encode(buffer, cluster, NO_NODE, NO_NODE) {
                     self.seal(datagram, to, |socket, bytes| {
-                        joiner.push(bytes, |batch| socket.send_batch(batch, to));
+                        joiner.push(bytes, may_join, |batch| socket.send_batch(batch, to));
                     });
                 }
             }

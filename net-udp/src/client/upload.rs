@@ -29,6 +29,7 @@ impl Upload {
             senders: SenderFactory {
                 max_datagram: config.room(config.max_datagram),
                 safe_datagram: config.room(SAFE_DATAGRAM),
+                has_offload: config.offload,
                 random,
             },
             path: None,

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use biglock::Time;
 
+use super::backoff::Backoff;
 use crate::codec::SAFE_DATAGRAM;
 use crate::round_trip::RoundTrip;
+use crate::socket::batch::LONGEST_JOINED;
 
 /// The longest datagram between two processes of one machine, in bytes. Loopback carries 65,536
 /// bytes with headers, but the system needs twice the memory for datagrams that exceed half of it.
@@ -57,6 +59,10 @@ const BURST: Duration = Duration::from_millis(5);
 /// After this time without an ack, the path may have changed.
 const IDLE: Duration = Duration::from_millis(500);
 
+/// The fragments that leave singly after a first lost batch, and the further ones for each
+/// millisecond of a round trip. Their system calls take less time than another such loss.
+const SINGLY: u32 = 256;
+
 /// What a sender knows of the way to a receiver: the length of datagrams, the time for a round
 /// trip, and how many bytes may be in flight.
 #[derive(Clone, Debug)]
@@ -71,6 +77,9 @@ pub(super) struct Path {
     pub(super) longest: usize,
     /// Whether it carries answers over a link that the messages to other nodes need, too.
     pub(super) is_to_remote_client: bool,
+    /// Whether the socket is set to send batches, and their pauses, in new fragments.
+    pub(super) has_offload: bool,
+    pub(super) batches: Backoff,
     round_trip: RoundTrip,
     /// The time of a round trip without a queue, and the latest times.
     shortest: Duration,
@@ -106,6 +115,8 @@ impl Path {
             least: MIN_DATAGRAM - (SAFE_DATAGRAM - safe),
             longest,
             is_to_remote_client: false,
+            has_offload: false,
+            batches: Backoff::default(),
             round_trip: RoundTrip::default(),
             shortest: Duration::ZERO,
             recent: [Duration::ZERO; 3],
@@ -215,12 +226,17 @@ impl Path {
         }
     }
 
+    /// Whether the latest fragments have waited in a queue.
+    pub(super) fn has_queue(&self) -> bool {
+        let queued = self.shortest + SHORT_QUEUE.max(self.shortest / 8);
+        self.recent.iter().all(|time| *time > queued)
+    }
+
     /// Adapts the limit after a round. Random loss does not reduce it, only the loss of a
     /// considerable part, or loss while fragments wait in a queue: then a buffer was full, and what
     /// has arrived shows its size.
     pub(super) fn adapt_to_loss(&mut self, round: &Round, fragment: usize) {
-        let queued = self.shortest + SHORT_QUEUE.max(self.shortest / 8);
-        let has_queue = self.recent.iter().all(|time| *time > queued);
+        let has_queue = self.has_queue();
         let is_full = has_queue || round.lost * 5 > round.arrived + round.lost;
         let limit = if round.lost >= 4 && is_full {
             self.bytes().min(round.arrived * fragment) / 8 * 7
@@ -231,6 +247,17 @@ impl Path {
             self.limit + self.limit / 16
         };
         self.limit = limit.clamp(MIN_LIMIT, self.max_limit);
+    }
+
+    /// Whether new fragments may leave in batches.
+    pub(super) fn takes_batches(&self) -> bool {
+        self.has_offload && self.datagram <= LONGEST_JOINED && !self.batches.is_paused()
+    }
+
+    /// Some drivers, firewalls and short queues drop batches, but carry single datagrams.
+    pub(super) fn on_lost_batch(&mut self) {
+        let millis = self.shortest.min(MAX_TIMEOUT).as_millis() as u32;
+        self.batches.fail(SINGLY * (1 + millis));
     }
 
     /// Returns to datagrams that every network carries.

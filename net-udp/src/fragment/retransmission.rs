@@ -1,17 +1,21 @@
 //! The fragments of one message: which are in flight, which have arrived, and which are lost and
-//! must be sent again.
+//! must be sent again. Those never leave in a batch, which may have been the cause.
 
 use std::collections::VecDeque;
 
 use biglock::Time;
 
 use super::congestion::{Path, Round};
+use super::sender::Packet;
 use crate::codec::{Ack, BESIDE_FRAGMENT, Fragment};
 use crate::joined::Joined;
 
 /// A fragment is lost if one that was sent this much later has arrived. Networks rarely reorder
 /// more.
 const REORDERED: u32 = 3;
+
+/// The number of fragments that a timeout repeats.
+const PROBES: usize = 2;
 
 /// One message that is being sent.
 #[derive(Debug, Default)]
@@ -41,6 +45,10 @@ pub(super) struct OutgoingMessage {
     /// whatever the window is.
     pub(super) timeouts: u32,
     urgent: usize,
+    /// The number of the last datagram before a timeout that has repeated the fragments of a batch.
+    before_probes: Option<u32>,
+    /// The latest batch that was lost.
+    lost_batch: Option<Time>,
     /// When the latest ack arrived, or the message began.
     pub(super) last_ack: Time,
 }
@@ -54,6 +62,14 @@ struct Flight {
     position: usize,
     /// Whether a timeout has repeated it. Its ack still shows the time of a round trip.
     is_repeated: bool,
+    may_join: bool,
+}
+
+impl Flight {
+    /// Its batch, which the time identifies.
+    fn batch(&self) -> Option<Time> {
+        self.may_join.then_some(self.at)
+    }
 }
 
 impl OutgoingMessage {
@@ -102,17 +118,18 @@ impl OutgoingMessage {
     }
 
     /// The next fragment that the window and the pace permit: a lost one, or else a new one.
-    pub(super) fn next_fragment(&mut self, now: Time, path: &mut Path) -> Option<Fragment<Joined>> {
+    pub(super) fn next_fragment(&mut self, now: Time, path: &mut Path) -> Option<Packet> {
         if self.urgent == 0 && !(self.has_room(path) && path.next_departure() <= now) {
             return None;
         }
-        let index = loop {
+        let (index, may_join) = loop {
             match self.lost.pop_front() {
                 Some(lost) if self.arrived[lost] => {}
-                Some(lost) => break lost,
+                Some(lost) => break (lost, false),
                 None if self.unsent < self.arrived.len() => {
                     self.unsent += 1;
-                    break self.unsent - 1;
+                    path.batches.step();
+                    break (self.unsent - 1, self.urgent == 0 && path.takes_batches());
                 }
                 None => {
                     self.urgent = 0;
@@ -130,17 +147,19 @@ impl OutgoingMessage {
             at: now,
             position: self.unanswered(),
             is_repeated: false,
+            may_join,
         });
         let start = index * self.size;
         let end = self.content.len().min(start + self.size);
-        Some(Fragment {
+        let fragment = Fragment {
             transfer: self.id,
             number,
             total: self.content.len() as u32,
             size: self.size as u16,
             index: index as u32,
             bytes: self.content.slice(start..end),
-        })
+        };
+        Some(Packet::Fragment { fragment, may_join })
     }
 
     /// The receiver has a new copy, without the fragments that arrived before.
@@ -165,9 +184,15 @@ impl OutgoingMessage {
             self.begin_copy(ack.copy);
         }
         if self.copy == Some(ack.copy) {
+            let missing = self.missing;
             self.mark_arrived(ack);
+            // A receiver that was only late confirms an earlier datagram, or more than the probes.
+            let answers_probe = self.before_probes.take().is_some_and(|it| it < ack.latest);
+            if answers_probe && missing - self.missing <= PROBES {
+                path.on_lost_batch();
+            }
             self.measure(now, ack.latest, path);
-            self.detect_losses();
+            self.detect_losses(path);
             self.end_round(path);
         }
         self.missing == 0
@@ -202,14 +227,21 @@ impl OutgoingMessage {
     }
 
     /// Queues the fragments for retransmission that later ones have overtaken.
-    fn detect_losses(&mut self) {
-        while let Some(flight) = self.in_flight.front() {
+    fn detect_losses(&mut self, path: &mut Path) {
+        while let Some(&flight) = self.in_flight.front() {
             if !self.arrived[flight.index] {
                 if flight.number + REORDERED > self.latest {
                     break;
                 }
+                let next = self.in_flight.get(1).filter(|it| !self.arrived[it.index]);
+                if flight.may_join && next.is_some_and(|next| next.batch() == flight.batch()) {
+                    self.lost_batch = flight.batch();
+                    path.on_lost_batch();
+                }
                 if !flight.is_repeated {
-                    self.round.lost += 1;
+                    // Without a queue, a lost batch does not show that the window is too large.
+                    let is_of_lost_batch = flight.may_join && flight.batch() == self.lost_batch;
+                    self.round.lost += usize::from(!is_of_lost_batch || path.has_queue());
                     self.lost.push_back(flight.index);
                 }
             }
@@ -230,11 +262,16 @@ impl OutgoingMessage {
         self.timeouts += 1;
         let doubled = path.timeout() * (1 << self.timeouts.min(8));
         self.timer = now + doubled.min(path.longest_timeout());
-        self.urgent = 2;
+        self.urgent = PROBES;
+        let mut batched = 0;
         let is_missing = |flight: &&mut Flight| !flight.is_repeated && !self.arrived[flight.index];
-        for flight in self.in_flight.iter_mut().filter(is_missing).take(2) {
+        for flight in self.in_flight.iter_mut().filter(is_missing).take(PROBES) {
             flight.is_repeated = true;
             self.lost.push_front(flight.index);
+            batched += usize::from(flight.may_join);
+        }
+        if batched == PROBES {
+            self.before_probes.get_or_insert(self.number);
         }
     }
 }

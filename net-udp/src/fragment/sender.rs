@@ -39,6 +39,7 @@ pub(crate) struct SenderFactory {
     /// The longest datagram to another machine, and the length that every network carries.
     pub(crate) max_datagram: usize,
     pub(crate) safe_datagram: usize,
+    pub(crate) has_offload: bool,
     pub(crate) random: Rng,
 }
 
@@ -49,7 +50,9 @@ impl SenderFactory {
         } else {
             self.max_datagram
         };
-        FragmentSender::new(longest, self.safe_datagram, self.random.u32(..))
+        let mut sender = FragmentSender::new(longest, self.safe_datagram, self.random.u32(..));
+        sender.path.has_offload = self.has_offload;
+        sender
     }
 
     /// On loopback, a late ack shows a busy client. Elsewhere it may show a link that is too slow
@@ -109,15 +112,24 @@ pub enum Packet {
     #[allow(missing_docs, reason = "they are described there")]
     Handshake { number: u32, length: u32 },
     /// A part of the message.
-    Fragment(Fragment<Joined>),
+    Fragment {
+        /// Its position and its bytes.
+        fragment: Fragment<Joined>,
+        /// Whether it may leave in a batch.
+        may_join: bool,
+    },
 }
 
 impl Packet {
+    pub(crate) fn may_join(&self) -> bool {
+        matches!(self, Packet::Fragment { may_join: true, .. })
+    }
+
     /// The same for the encoder. It may copy the fragment, so call it without a lock.
     pub fn part(&mut self) -> Part<'_> {
         match self {
             &mut Packet::Handshake { number, length } => Part::Greeting { number, length },
-            Packet::Fragment(fragment) => Part::Piece(Fragment {
+            Packet::Fragment { fragment, .. } => Part::Piece(Fragment {
                 transfer: fragment.transfer,
                 number: fragment.number,
                 total: fragment.total,
@@ -305,7 +317,7 @@ impl FragmentSender {
             self.time_out(now);
         }
         let (message, path) = (self.message.as_mut()?, &mut self.path);
-        message.next_fragment(now, path).map(Packet::Fragment)
+        message.next_fragment(now, path)
     }
 
     /// The length of datagrams is determined. Fragments have that length from now on.

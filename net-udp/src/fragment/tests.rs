@@ -298,6 +298,7 @@ fn senders() -> SenderFactory {
     SenderFactory {
         max_datagram: SAFE_DATAGRAM,
         safe_datagram: SAFE_DATAGRAM,
+        has_offload: true,
         random: Rng::with_seed(1),
     }
 }

@@ -15,7 +15,7 @@ const MAX_DATAGRAMS: usize = 64;
 pub(crate) const FULL_BATCH: usize = MAX_BYTES / SAFE_DATAGRAM;
 
 /// Longer datagrams leave singly. They exceed a jumbo frame, so only loopback would accept a batch.
-const LONGEST_JOINED: usize = 9000;
+pub(crate) const LONGEST_JOINED: usize = 9000;
 
 /// One or more datagrams between the same two addresses, without gaps.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +44,8 @@ impl<'a> Batch<'a> {
         (first, Some(Batch { bytes, ..self }))
     }
 
-    pub(crate) fn datagrams(self) -> impl Iterator<Item = &'a [u8]> {
+    /// All datagrams, in their order.
+    pub fn datagrams(self) -> impl Iterator<Item = &'a [u8]> {
         let next = |(_, rest): &(_, Option<Batch<'a>>)| rest.map(Batch::split_first);
         std::iter::successors(Some(self.split_first()), next).map(|(datagram, _)| datagram)
     }
@@ -74,10 +75,15 @@ impl Joiner<'_> {
     }
 
     /// Adds a datagram. `send` gets the batches that cannot grow any more.
-    pub(crate) fn push(&mut self, datagram: &[u8], mut send: impl FnMut(Batch<'_>)) {
-        if !self.batch().can_append(datagram) {
+    pub(crate) fn push(
+        &mut self,
+        datagram: &[u8],
+        may_join: bool,
+        mut send: impl FnMut(Batch<'_>),
+    ) {
+        if !may_join || !self.batch().can_append(datagram) {
             self.flush(&mut send);
-            if datagram.is_empty() || datagram.len() > LONGEST_JOINED {
+            if !may_join || datagram.is_empty() || datagram.len() > LONGEST_JOINED {
                 return send(Batch::single(datagram));
             }
             self.stride = datagram.len();
@@ -117,7 +123,9 @@ mod tests {
         let (mut buffer, mut batches) = (vec![0; BATCH_BUFFER], Vec::new());
         let mut send = |it: Batch<'_>| batches.push(it.datagrams().map(Vec::from).collect());
         let mut joiner = Joiner::new(&mut buffer);
-        datagrams.iter().for_each(|it| joiner.push(it, &mut send));
+        datagrams
+            .iter()
+            .for_each(|it| joiner.push(it, true, &mut send));
         joiner.flush(send);
         batches
     }

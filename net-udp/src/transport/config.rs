@@ -53,8 +53,8 @@ pub struct UdpConfig {
     /// command, so use the same value on all nodes.
     pub max_datagram: usize,
     /// Whether the node passes many datagrams in one system call, on Linux (`UDP_SEGMENT` and
-    /// `UDP_GRO`). If the system refuses such a batch, its datagrams leave singly. Turn it off if a
-    /// network driver drops batches silently: then only long messages are slow or time out. A node
+    /// `UDP_GRO`). If the system refuses such a batch, or the network loses it, datagrams leave
+    /// singly. Where batches never arrive, turn it off to save the occasional new attempt. A node
     /// on a loopback address uses no batches. Default: true.
     pub offload: bool,
     /// The shared keys of the cluster. With them, the node accepts only authenticated datagrams,
@@ -187,6 +187,7 @@ impl UdpConfig {
         let senders = SenderFactory {
             max_datagram,
             safe_datagram,
+            has_offload: self.offload,
             random,
         };
         let mut state = TransportState::new(addresses, tickets, LongMessages::new(senders));

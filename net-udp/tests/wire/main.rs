@@ -4,11 +4,13 @@ mod datagram_size;
 mod fixed_bytes;
 mod fragments;
 mod keys;
+mod lost_batches;
 mod random_datagrams;
 mod release_0_1_0;
 #[path = "../samples/mod.rs"]
 mod samples;
 mod slow_links;
+mod virtual_time;
 
 use std::collections::BTreeMap;
 

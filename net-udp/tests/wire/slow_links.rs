@@ -1,22 +1,18 @@
 //! Bulk data on slow and long links, in virtual time. The leader keeps its term, no follower misses
 //! it, and the data crosses the link once. `--nocapture` prints the figures.
 
-mod cluster;
-
 use std::time::Duration;
 
-use biglock::raft::{Payload, Snapshot};
-
-use cluster::{Cluster, FAST, Uplink};
-
-const MILLISECOND: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
+use crate::virtual_time::cluster::Cluster;
+use crate::virtual_time::network::{FAST, Uplink};
+use crate::virtual_time::{MILLISECOND, SECOND};
 
 fn link(megabits: f64, queue: Duration, round_trip_ms: u32) -> Uplink {
     Uplink {
         megabits,
         queue,
         round_trip: round_trip_ms * MILLISECOND,
+        ..FAST
     }
 }
 
@@ -28,50 +24,36 @@ fn grid() -> Vec<Uplink> {
     links.chain(deep).collect()
 }
 
-fn propose(cluster: &mut Cluster, length: usize) {
-    let command = Payload::Command(vec![7; length].into());
-    let proposed = cluster.leader(|raft, at| raft.propose(at, command));
-    proposed.unwrap();
-}
-
 /// Runs until these followers have the leader's log, for which each lacks `size` bytes.
 fn catch_up(cluster: &mut Cluster, followers: &[usize], size: usize) {
     let end = |cluster: &Cluster, node| cluster.raft(node).log().last().index;
-    let (link, goal) = (cluster.link, end(cluster, 0));
-    (cluster.carried, cluster.longest_wait) = ([0; 5], Duration::ZERO);
+    let (link, goal) = (cluster.network.link, end(cluster, 0));
+    (cluster.network.carried, cluster.network.longest_wait) = ([0; 5], Duration::ZERO);
     let time =
         cluster.run_until(|cluster| followers.iter().all(|node| end(cluster, *node) >= goal));
     // A copy could follow.
     let afterwards = cluster.run_for(link.round_trip + 30 * MILLISECOND);
-    let carried = followers.iter().map(|node| cluster.carried[*node]).max();
+    let carried = followers
+        .iter()
+        .map(|node| cluster.network.carried[*node])
+        .max();
     // The heartbeats of that time cross the link without the data, too.
-    cluster.carried = [0; 5];
+    cluster.network.carried = [0; 5];
     let idle = cluster.run_for(SECOND);
-    let heartbeats = cluster.carried[1] as f64 * (time + afterwards).div_duration_f64(idle);
+    let heartbeats = cluster.network.carried[1] as f64 * (time + afterwards).div_duration_f64(idle);
     let times = (carried.unwrap() as f64 - heartbeats) / size as f64;
-    let wait = cluster.longest_wait;
+    let wait = cluster.network.longest_wait;
     println!("{link:?}: {size} bytes in {time:.2?}, {times:.3} times, queue {wait:.0?}");
     assert!(times <= 1.2, "{times} times the size on {link:?}");
     let limit = link.time_for(size * followers.len()) * 3 / 2 + 14 * link.round_trip;
     assert!(time < limit + 100 * MILLISECOND, "{time:?} on {link:?}");
 }
 
-/// A cluster whose node 2 has missed what `write` did.
-fn behind(link: Uplink, write: impl Fn(&mut Cluster)) -> Cluster {
-    let mut cluster = Cluster::new(link);
-    cluster.cut = Some(2);
-    write(&mut cluster);
-    // The transport gives up what it has for node 2.
-    cluster.run_for(3 * SECOND);
-    cluster.cut = None;
-    cluster
-}
-
 #[test]
 fn a_long_command_crosses_each_link_once() {
     for link in grid() {
         let mut cluster = Cluster::new(link);
-        propose(&mut cluster, 300_000);
+        cluster.propose(300_000);
         catch_up(&mut cluster, &[1, 2], 300_000);
     }
 }
@@ -81,7 +63,7 @@ fn a_long_command_crosses_each_link_once() {
 fn a_long_command_crosses_links_with_short_queues_once() {
     for (queue, size) in [(20, 15_000_000), (5, 4_000_000)] {
         let mut cluster = Cluster::new(link(100.0, queue * MILLISECOND, 1));
-        propose(&mut cluster, size);
+        cluster.propose(size);
         catch_up(&mut cluster, &[1, 2], size);
     }
 }
@@ -91,19 +73,8 @@ fn a_snapshot_crosses_the_link_once() {
     for link in grid() {
         // Longer than the chunks that may be in flight.
         let size = 1_200_000;
-        let mut cluster = behind(link, |cluster| {
-            propose(cluster, 10);
-            cluster.run_for(2 * SECOND);
-            cluster.leader(|raft, _| {
-                let (last, time, members) = raft.snapshot_head(raft.applied()).unwrap();
-                assert!(raft.compact(Snapshot {
-                    last,
-                    time,
-                    members,
-                    data: vec![7; size].into(),
-                }));
-            });
-        });
+        let mut cluster = Cluster::new(link);
+        cluster.without_node_2(|cluster| cluster.compact(size));
         catch_up(&mut cluster, &[2], size);
         assert!(cluster.raft(2).snapshot().is_some());
     }
@@ -112,9 +83,10 @@ fn a_snapshot_crosses_the_link_once() {
 #[test]
 fn missed_entries_cross_the_link_once() {
     for link in [link(1.0, SECOND, 1), link(1.0, SECOND, 200)] {
-        let mut cluster = behind(link, |cluster| {
+        let mut cluster = Cluster::new(link);
+        cluster.without_node_2(|cluster| {
             for _ in 0..100 {
-                propose(cluster, 5000);
+                cluster.propose(5000);
                 cluster.run_for(60 * MILLISECOND);
             }
         });
@@ -127,7 +99,7 @@ fn missed_entries_cross_the_link_once() {
 fn commands_of_mixed_lengths_cross_the_link_once() {
     let mut cluster = Cluster::new(link(1.0, SECOND, 40));
     for length in [50_000, 900, 900, 900].repeat(4) {
-        propose(&mut cluster, length);
+        cluster.propose(length);
     }
     catch_up(&mut cluster, &[1, 2], 4 * 52_700);
 }
@@ -135,9 +107,9 @@ fn commands_of_mixed_lengths_cross_the_link_once() {
 #[test]
 fn four_followers_share_the_link_of_their_leader() {
     for round_trip in [1, 40, 200] {
-        let mut cluster = Cluster::of(5, link(1.0, SECOND, round_trip));
+        let mut cluster = Cluster::of(5, link(1.0, SECOND, round_trip), |_| ());
         for _ in 0..2 {
-            propose(&mut cluster, 100_000);
+            cluster.propose(100_000);
             catch_up(&mut cluster, &[1, 2, 3, 4], 100_000);
         }
     }
@@ -147,10 +119,10 @@ fn four_followers_share_the_link_of_their_leader() {
 #[test]
 fn a_link_may_become_slow_between_two_commands() {
     let mut cluster = Cluster::new(FAST);
-    propose(&mut cluster, 300_000);
+    cluster.propose(300_000);
     cluster.run_for(SECOND);
-    cluster.link = link(1.0, SECOND, 80);
-    propose(&mut cluster, 300_000);
+    cluster.network.link = link(1.0, SECOND, 80);
+    cluster.propose(300_000);
     catch_up(&mut cluster, &[1, 2], 300_000);
 }
 
@@ -158,7 +130,7 @@ fn a_link_may_become_slow_between_two_commands() {
 #[test]
 fn the_queue_stays_short_during_a_long_transfer() {
     let mut cluster = Cluster::new(link(1.0, 30 * SECOND, 10));
-    propose(&mut cluster, 1 << 20);
+    cluster.propose(1 << 20);
     catch_up(&mut cluster, &[1, 2], 1 << 20);
-    assert!(cluster.longest_wait < 150 * MILLISECOND);
+    assert!(cluster.network.longest_wait < 150 * MILLISECOND);
 }

@@ -14,6 +14,7 @@ fn begin(replies: &mut LongReplies, now: Time, client: usize, id: RequestId, of:
     let senders = &mut SenderFactory {
         max_datagram: SAFE_DATAGRAM,
         safe_datagram: SAFE_DATAGRAM,
+        has_offload: true,
         random: Rng::with_seed(1),
     };
     let of = &of.clone().into();
@@ -109,7 +110,7 @@ fn the_longer_handshake_leaves_also_after_a_wait_behind_other_clients() {
         // Without a reply to it, the fragments follow.
         assert!(matches!(
             sender.poll(sender.due().unwrap()),
-            Some(Packet::Fragment(_))
+            Some(Packet::Fragment { .. })
         ));
     }
 }

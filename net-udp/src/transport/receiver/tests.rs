@@ -312,15 +312,16 @@ fn one_turn_handles_all_datagrams_of_a_batch() {
 
 #[test]
 fn the_same_datagrams_leave_whether_or_not_batches_are_refused() {
-    let fragment = |index| {
-        Packet::Fragment(Fragment {
+    let fragment = |index| Packet::Fragment {
+        may_join: true,
+        fragment: Fragment {
             transfer: 1,
             number: index + 1,
             total: 100_000,
             size: 1000,
             index,
             bytes: bytes::Bytes::from(vec![index as u8; 1000]).into(),
-        })
+        },
     };
     let expected = Vec::from_iter((0..100).map(|index| encoded(&fragment(index).part(), 1, 2)));
     for (has_keys, refuses) in [(false, false), (false, true), (true, false), (true, true)] {

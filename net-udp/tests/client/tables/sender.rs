@@ -74,7 +74,9 @@ impl Sender {
         let mut packets = Vec::new();
         while let Some(packet) = self.fragments.poll(now) {
             match packet {
-                Packet::Fragment(fragment) if fragment.index == 0 && self.lost_beginnings > 0 => {
+                Packet::Fragment { fragment, .. }
+                    if fragment.index == 0 && self.lost_beginnings > 0 =>
+                {
                     self.lost_beginnings -= 1;
                 }
                 packet => packets.push(packet),

@@ -76,8 +76,8 @@ pub struct NodeOptions {
     /// fragments [default: 1200, which no network fragments]
     #[arg(long, value_name = "BYTES")]
     pub max_datagram: Option<usize>,
-    /// Whether to pass many datagrams in one system call, on Linux. Turn it off if a network driver
-    /// drops such batches, so that only long messages are slow or time out [default: true]
+    /// Whether to pass many datagrams in one system call, on Linux. If such batches are lost, the
+    /// node sends single datagrams by itself; false saves its new attempts [default: true]
     #[arg(long, value_name = "BOOL")]
     pub offload: Option<bool>,
     /// The TCP port by which other machines find out at once that this process has ended. It

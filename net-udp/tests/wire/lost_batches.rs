@@ -1,0 +1,119 @@
+//! Networks that lose batches without an error, at all hosts. Each kind of long message takes about
+//! as long there as without the offload. `--nocapture` prints the figures.
+
+use std::time::Duration;
+
+use crate::virtual_time::cluster::Cluster;
+use crate::virtual_time::network::{Batches, FAST, Uplink};
+use crate::virtual_time::service::Service;
+use crate::virtual_time::{MILLISECOND, SECOND};
+
+const BATCHES: [Batches; 5] = [
+    Batches::Whole,
+    Batches::LostAbove(1),
+    Batches::LostAbove(8),
+    Batches::LostAbove(32),
+    Batches::LostAtQueue(20_000),
+];
+
+/// The number of messages, and the length of each.
+type Load = (usize, usize);
+
+const LOADS: [Load; 3] = [(40, 2000), (20, 20_000), (3, 300_000)];
+
+/// `run` returns the time of a load, with or without the offload.
+fn check_table(loads: &[Load], run: fn(Uplink, bool, Load) -> Duration) {
+    let mut wrong = Vec::new();
+    for round_trip in [MILLISECOND, 40 * MILLISECOND] {
+        for &load in loads {
+            let link = Uplink { round_trip, ..FAST };
+            let singly = run(link, false, load);
+            // It takes some timeouts to notice the loss.
+            let limit = singly * 5 / 4 + 8 * round_trip + 10 * MILLISECOND;
+            for batches in BATCHES {
+                let time = run(Uplink { batches, ..link }, true, load);
+                let cell = format!("{round_trip:?} {load:?} {batches:?}");
+                println!("{cell}: {time:.1?}, singly {singly:.1?}");
+                wrong.extend((time > limit).then_some(cell));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "too slow: {wrong:#?}");
+}
+
+fn replicate(cluster: &mut Cluster, (count, length): Load) -> Duration {
+    let one = |_| {
+        cluster.propose(length);
+        cluster.run_until(|cluster| cluster.has_caught_up(1) && cluster.has_caught_up(2))
+    };
+    (0..count).map(one).sum()
+}
+
+#[test]
+fn entries_arrive() {
+    check_table(&LOADS, |link, offload, load| {
+        replicate(&mut Cluster::of(3, link, |it| it.offload = offload), load)
+    });
+}
+
+#[test]
+fn snapshots_arrive() {
+    check_table(&[(1, 2000), (1, 1_200_000)], |link, offload, (_, size)| {
+        let mut cluster = Cluster::of(3, link, |it| it.offload = offload);
+        cluster.without_node_2(|cluster| cluster.compact(size));
+        cluster.run_until(|cluster| cluster.raft(2).snapshot().is_some())
+    });
+}
+
+#[test]
+fn commands_arrive() {
+    check_table(&LOADS, |link, offload, (count, length)| {
+        let (service, mut client) = Service::with_client(link, offload);
+        let begin = service.site().network.now();
+        for _ in 0..count {
+            client.call(vec![7; length]).unwrap();
+        }
+        service.site().network.now().since(begin)
+    });
+}
+
+#[test]
+fn answers_arrive() {
+    check_table(&LOADS, |link, offload, (count, length)| {
+        let (service, mut client) = Service::with_client(link, offload);
+        let begin = service.site().network.now();
+        for _ in 0..count {
+            assert_eq!(client.read(length.to_string()).unwrap().len(), length);
+        }
+        service.site().network.now().since(begin)
+    });
+}
+
+/// A pause of the offload that ended with time would cost each of them a timeout.
+#[test]
+fn rare_messages_do_not_each_lose_a_batch() {
+    let mut cluster = Cluster::new(FAST);
+    cluster.network.link.batches = Batches::LostAbove(1);
+    replicate(&mut cluster, (1, 20_000));
+    for _ in 0..3 {
+        cluster.run_for(5 * SECOND);
+        assert!(replicate(&mut cluster, (1, 20_000)) < 2 * MILLISECOND);
+    }
+}
+
+#[test]
+fn batches_return_after_a_loss_and_survive_the_loss_of_single_datagrams() {
+    let mut cluster = Cluster::new(FAST);
+    cluster.network.link.batches = Batches::LostAbove(1);
+    replicate(&mut cluster, (1, 20_000));
+    cluster.network.link.batches = Batches::Whole;
+    cluster.network.link.loss = 0.005;
+    replicate(&mut cluster, (2, 300_000));
+    (cluster.network.carried, cluster.network.batched) = ([0; 5], 0);
+    replicate(&mut cluster, (8, 300_000));
+    let (batched, all) = (
+        cluster.network.batched,
+        cluster.network.carried.iter().sum::<usize>(),
+    );
+    assert!(batched > all / 4 * 3, "{batched} of {all} bytes");
+}
