@@ -3,14 +3,16 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `sender` | makes the handshake, finds the length of datagrams, sends one message at a time |
+//! | `sender` | makes the handshake, finds the length of datagrams, completes the newest message |
 //! | `retransmission` | sends a fragment again if later ones have arrived, or after a timeout |
 //! | `congestion` | adapts the bytes in flight to delay and loss, so that queues stay short |
-//! | `backoff` | suspends the offload after a lost batch |
+//! | `pipeline` | tracks the earlier transfers, if a later one has begun before their acks |
+//! | `backoff` | suspends the offload or the pipeline after a loss |
 //! | `reassembly` | stores what has arrived, within a limit of memory, and acknowledges it |
 
 mod backoff;
 mod congestion;
+mod pipeline;
 mod reassembly;
 mod retransmission;
 mod sender;

@@ -9,6 +9,7 @@ pub(crate) mod backup;
 pub(crate) mod long_messages;
 mod long_replies;
 pub(crate) mod lookups;
+mod node_queue;
 pub(crate) mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,8 +26,9 @@ use crate::compat::old_nodes::OldNodes;
 use crate::peers::{Addresses, Contacts, MissingAddresses, Sending};
 use crate::socket::Datagrams;
 use backup::OpenBackup;
-use long_messages::{Backlog, LongMessages};
+use long_messages::LongMessages;
 use lookups::Lookups;
+use node_queue::Backlog;
 use requests::{RequestId, Requests};
 
 /// The maximum number of senders whose reply address is stored.

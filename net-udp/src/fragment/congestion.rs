@@ -56,6 +56,9 @@ const SHORT_QUEUE: Duration = Duration::from_millis(1);
 /// The fragments that are due within this time may leave together, because timers are not exact.
 const BURST: Duration = Duration::from_millis(5);
 
+/// Below this round trip, the wait for an ack costs less than more and shorter transfers would.
+const DISTANT: Duration = Duration::from_millis(4);
+
 /// After this time without an ack, the path may have changed.
 const IDLE: Duration = Duration::from_millis(500);
 
@@ -90,6 +93,8 @@ pub(super) struct Path {
     window: usize,
     limit: usize,
     max_limit: usize,
+    /// The bytes in flight of the transfers before the current one.
+    pub(super) earlier_bytes: usize,
     /// When the next fragment is due.
     paced: Time,
     /// Whether the window doubles with each round: until fragments are late.
@@ -124,6 +129,7 @@ impl Path {
             window: FIRST_WINDOW,
             limit: MAX_LIMIT,
             max_limit: MAX_LIMIT,
+            earlier_bytes: 0,
             paced: Time::ZERO,
             doubling: true,
         }
@@ -163,6 +169,15 @@ impl Path {
     /// The same in fragments of this length.
     pub(super) fn window(&self, fragment: usize) -> usize {
         (self.bytes() / fragment).max(MIN_FRAGMENTS)
+    }
+
+    pub(super) fn is_distant(&self) -> bool {
+        self.shortest >= DISTANT
+    }
+
+    /// The number of bytes that the pace lets leave together.
+    pub(super) fn burst(&self) -> usize {
+        (self.bytes() as f64 * BURST.div_duration_f64(self.shortest.max(BURST))) as usize
     }
 
     /// From when on the next fragment may leave.

@@ -20,7 +20,7 @@ const PROBES: usize = 2;
 /// One message that is being sent.
 #[derive(Debug, Default)]
 pub(super) struct OutgoingMessage {
-    id: u64,
+    pub(super) id: u64,
     pub(super) content: Joined,
     /// The length of a fragment.
     size: usize,
@@ -109,12 +109,27 @@ impl OutgoingMessage {
         }
     }
 
-    fn unanswered(&self) -> usize {
-        (self.number - self.latest) as usize
+    /// Whether each fragment has left exactly once.
+    pub(super) fn has_left_without_loss(&self) -> bool {
+        let count = self.arrived.len();
+        (self.unsent, self.number as usize) == (count, count)
     }
 
-    fn has_room(&self, path: &Path) -> bool {
-        self.unanswered() < path.window(self.size)
+    pub(super) fn has_ack(&self) -> bool {
+        self.copy.is_some()
+    }
+
+    pub(super) fn bytes_in_flight(&self) -> usize {
+        (self.number - self.latest) as usize * self.size
+    }
+
+    /// What is in flight on the whole path, in fragments of this message.
+    fn unanswered(&self, path: &Path) -> usize {
+        (self.bytes_in_flight() + path.earlier_bytes) / self.size
+    }
+
+    pub(super) fn has_room(&self, path: &Path) -> bool {
+        self.unanswered(path) < path.window(self.size)
     }
 
     /// The next fragment that the window and the pace permit: a lost one, or else a new one.
@@ -145,7 +160,7 @@ impl OutgoingMessage {
             number,
             index,
             at: now,
-            position: self.unanswered(),
+            position: self.unanswered(path),
             is_repeated: false,
             may_join,
         });
@@ -194,6 +209,16 @@ impl OutgoingMessage {
             self.measure(now, ack.latest, path);
             self.detect_losses(path);
             self.end_round(path);
+        }
+        self.missing == 0
+    }
+
+    /// The same after a later transfer has begun, so that nothing can be repeated.
+    pub(super) fn on_late_ack(&mut self, now: Time, ack: &Ack<&[u8]>, path: &mut Path) -> bool {
+        if ack.latest <= self.number {
+            self.last_ack = now;
+            self.mark_arrived(ack);
+            self.measure(now, ack.latest, path);
         }
         self.missing == 0
     }

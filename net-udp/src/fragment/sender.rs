@@ -9,8 +9,9 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 use super::congestion::{LOOPBACK_DATAGRAM, Path};
+use super::pipeline::Pipeline;
 use super::retransmission::OutgoingMessage;
-use crate::codec::{Fragment, Part, STATUS_DATAGRAM};
+use crate::codec::{Ack, Fragment, Part, STATUS_DATAGRAM};
 use crate::joined::Joined;
 
 /// After this many timeouts in sequence, long datagrams may no longer arrive.
@@ -82,6 +83,7 @@ pub struct FragmentSender {
     /// Whether a handshake is permitted, if each needs that until the receiver has answered one.
     permit: Option<bool>,
     message: Option<OutgoingMessage>,
+    pipeline: Pipeline,
     /// Each length of datagrams that this message has given up, with the fragment that was missed.
     suspects: Vec<(usize, (u64, u32))>,
     /// A length that has arrived after all: the receiver was only late. The next message uses it.
@@ -153,6 +155,7 @@ impl FragmentSender {
             short_next: false,
             permit: None,
             message: None,
+            pipeline: Pipeline::default(),
             suspects: Vec::new(),
             proven: None,
             forgives_lateness: false,
@@ -177,7 +180,10 @@ impl FragmentSender {
         }
         self.suspects.clear();
         self.has_restarted = false;
-        self.path.resume(now);
+        let last_ack = self.pipeline.last_ack();
+        if last_ack.is_none() {
+            self.path.resume(now);
+        }
         let tries_longer = match self.contact {
             Contact::Unknown => true,
             Contact::Handshake { .. } => false,
@@ -188,7 +194,37 @@ impl FragmentSender {
         if tries_longer {
             self.begin_handshake(now, FIRST_HANDSHAKE);
         }
-        self.start(now, content);
+        self.start(now, content).last_ack = last_ack.unwrap_or(now);
+    }
+
+    /// Whether a message of this length may be in flight together with others.
+    pub(crate) fn may_overlap(&self, length: usize) -> bool {
+        self.path.is_distant() && !self.pipeline.is_paused() && length <= self.path.bytes()
+    }
+
+    /// From when on the next message could leave, if it need not wait for an ack.
+    pub(crate) fn free_from(&self) -> Option<Time> {
+        let message = self.message.as_ref()?;
+        // A pipeline does not start just before the last ack, or behind a queue. Followers that
+        // share a full link then take turns, so the first of them has its entries sooner.
+        let waits = message.has_ack() || self.path.earlier_bytes == 0 && self.path.has_queue();
+        let is_free = self.may_overlap(message.content.len())
+            && message.has_left_without_loss()
+            && !waits
+            && message.has_room(&self.path);
+        is_free.then(|| self.path.next_departure())
+    }
+
+    /// Makes way for the next message. The current one stays in flight, but is not repeated.
+    pub(crate) fn release(&mut self) {
+        if let Some(message) = self.message.take() {
+            self.pipeline.push(message, &mut self.path);
+        }
+    }
+
+    /// Lets the next messages leave one at a time, because a released one was lost.
+    pub(crate) fn pause_pipeline(&mut self) {
+        self.pipeline.pause();
     }
 
     fn start(&mut self, now: Time, content: Joined) -> &mut OutgoingMessage {
@@ -242,6 +278,11 @@ impl FragmentSender {
         self.path.bytes()
     }
 
+    /// The number of bytes that may leave at once.
+    pub(crate) fn burst(&self) -> usize {
+        self.path.burst()
+    }
+
     /// From when on the receiver of the current message counts as gone, unless it sends an ack.
     pub(crate) fn ack_deadline(&self) -> Option<Time> {
         let timeout = self.path.longest_timeout() * TIMEOUTS_UNTIL_GIVEN_UP;
@@ -251,12 +292,13 @@ impl FragmentSender {
     /// Ends the current message, which is no longer needed.
     pub(crate) fn cancel(&mut self) {
         self.message = None;
+        self.pipeline.clear(&mut self.path);
     }
 
     /// Abandons the current message. The next one begins with a handshake, because the receiver may
     /// be down, or be another program.
     pub(crate) fn abandon(&mut self) {
-        self.message = None;
+        self.cancel();
         self.handshake = None;
         self.contact = Contact::Unknown;
     }
@@ -340,18 +382,33 @@ impl FragmentSender {
                 self.on_handshake_reply(now, number, length as usize, buffer as usize);
                 false
             }
-            Part::Receipt(ack) => {
-                let has_arrived =
-                    |(transfer, missed)| ack.transfer == transfer && ack.next > missed;
-                if let Some(&(length, _)) = self.suspects.iter().find(|(_, it)| has_arrived(*it)) {
-                    self.on_late_arrival(now, length);
-                }
-                let is_done =
-                    |message: &mut OutgoingMessage| message.on_ack(now, ack, &mut self.path);
-                self.message.take_if(is_done).is_some()
-            }
+            Part::Receipt(ack) => self.on_ack(now, ack),
             Part::Greeting { .. } | Part::Piece(_) => false,
         }
+    }
+
+    fn on_ack(&mut self, now: Time, ack: &Ack<&[u8]>) -> bool {
+        let has_arrived = |(transfer, missed)| ack.transfer == transfer && ack.next > missed;
+        if let Some(&(length, _)) = self.suspects.iter().find(|(_, it)| has_arrived(*it)) {
+            self.on_late_arrival(now, length);
+        }
+        if ack.transfer <= self.next
+            && self.pipeline.on_ack(now, ack, self.next, &mut self.path)
+            && let Some(message) = &mut self.message
+        {
+            // Its fragments are behind those that have just arrived.
+            (message.last_ack, message.timer) = (now, now + self.path.timeout());
+        }
+        let is_done = |message: &mut OutgoingMessage| message.on_ack(now, ack, &mut self.path);
+        let arrived = self.message.take_if(is_done);
+        // A path that keeps losing fragments does not end a pause.
+        if arrived
+            .as_ref()
+            .is_some_and(|it| it.has_left_without_loss())
+        {
+            self.pipeline.end_round(self.next);
+        }
+        arrived.is_some()
     }
 
     fn on_handshake_reply(&mut self, now: Time, number: u32, length: usize, buffer: usize) {

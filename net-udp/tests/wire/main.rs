@@ -1,5 +1,6 @@
 //! The wire format: golden bytes, and rejection of invalid datagrams.
 
+mod commit_times;
 mod datagram_size;
 mod fixed_bytes;
 mod fragments;

@@ -81,6 +81,7 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         udp::exchanges::MODELS,
         udp::failover::MODELS,
         udp::paths::MODELS,
+        udp::pipeline::MODELS,
         udp::lengths::MODELS,
         udp::reassembly::MODELS,
         udp::datagrams::MODELS,

@@ -8,6 +8,7 @@ pub(super) mod lengths;
 mod network;
 pub(super) mod pairs;
 pub(super) mod paths;
+pub(super) mod pipeline;
 mod process;
 pub(super) mod real_client;
 pub(super) mod reassembly;
@@ -229,18 +230,32 @@ fn start(world: &World) {
     });
 }
 
-/// At each reply of a transfer, its sender and its receiver run together with one more event.
-fn long_messages(world: &World) {
+/// A network in which a reply to a transfer arrives next, and the index of the next entry.
+fn before_a_reply(world: &World) -> (Network, u64) {
+    // The reply to the handshake, the first acknowledgement, or the last one.
+    let Some(steps) = world.choose([Some(1), Some(4), Some(5), None]) else {
+        // The last one on a distant path, where the next transfer need not wait for it.
+        let mut net = pipeline::distant_pair(world);
+        net.send(&[entry(1, 2, LONG)]);
+        pipeline::cross(&mut net, |_| ());
+        net.pass(pipeline::ONE_WAY);
+        return (net, 3);
+    };
     let mut net = Network::pair(world, false);
     net.send(&[entry(1, 1, LONG)]);
-    // The reply to the handshake, the first acknowledgement, or the last one.
-    for _ in 0..world.choose([1, 4, 5]) {
+    for _ in 0..steps {
         net.step();
     }
+    (net, 2)
+}
+
+/// At each reply of a transfer, its sender and its receiver run together with one more event.
+fn long_messages(world: &World) {
+    let (mut net, index) = before_a_reply(world);
     let process = net.process(1);
     process.record().arrived.extend(net.in_flight.pop_front());
     let next = world.choose([Some((1, LONG)), Some((1, 10)), Some((2, LONG)), None]);
-    let next = next.map(|(term, length)| [entry(term, 2, length)]);
+    let next = next.map(|(term, length)| [entry(term, index, length)]);
     next.iter().for_each(|next| net.expect(next));
     process.register_locks();
     // The last of the other threads gives the sender a lookup, in case it has had no work.
