@@ -58,7 +58,8 @@
 //! datagram. A longer message, with a command of up to 16 MiB, is sent in fragments of at most
 //! [`UdpConfig::max_datagram`] bytes, or in longer ones over loopback. The receiver acknowledges
 //! them, and the sender retransmits lost ones until the receiver has been silent for two seconds,
-//! or for four round trips if they take longer.
+//! or for four round trips if they take longer. On a distant path, entries do not wait for the
+//! acks of earlier ones. The sender then retransmits only the newest, and Raft repeats the others.
 //!
 //! The transport validates every datagram before the node processes it. It drops a datagram of
 //! another format version, of another cluster or for another node, and [counts](Counters) it by
