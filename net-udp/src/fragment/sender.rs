@@ -197,20 +197,23 @@ impl FragmentSender {
         self.start(now, content).last_ack = last_ack.unwrap_or(now);
     }
 
-    /// Whether a message of this length may be in flight together with others.
+    /// Whether a message of this length may be in flight together with others. That does not start
+    /// behind a queue: followers on a full link then take turns, so the first is complete sooner.
     pub(crate) fn may_overlap(&self, length: usize) -> bool {
-        self.path.is_distant() && !self.pipeline.is_paused() && length <= self.path.bytes()
+        let would_start_behind_queue = self.path.earlier_bytes == 0 && self.path.has_queue();
+        self.path.is_distant()
+            && !would_start_behind_queue
+            && !self.pipeline.is_paused()
+            && length <= self.path.bytes()
     }
 
-    /// From when on the next message could leave, if it need not wait for an ack.
+    /// From when on the next message could leave, if it need not wait for an ack. It does wait once
+    /// acks arrive, because the last one is near then.
     pub(crate) fn free_from(&self) -> Option<Time> {
         let message = self.message.as_ref()?;
-        // A pipeline does not start just before the last ack, or behind a queue. Followers that
-        // share a full link then take turns, so the first of them has its entries sooner.
-        let waits = message.has_ack() || self.path.earlier_bytes == 0 && self.path.has_queue();
         let is_free = self.may_overlap(message.content.len())
             && message.has_left_without_loss()
-            && !waits
+            && !message.has_ack()
             && message.has_room(&self.path);
         is_free.then(|| self.path.next_departure())
     }

@@ -191,7 +191,9 @@ impl Queue {
             self.sender.release();
             self.discard_current(discarded);
         }
-        let limit = if self.may_overlap(&self.waiting[0]) {
+        // If more than a window waits, only a long transfer is sure to keep the link busy.
+        let all_fit = || self.waiting.iter().map(size_of).sum::<usize>() <= self.sender.window();
+        let limit = if self.may_overlap(&self.waiting[0]) && (self.overlaps || all_fit()) {
             // The pace would delay the first message of a longer transfer.
             self.sender.burst()
         } else {

@@ -1,5 +1,5 @@
 //! The time of a commit in round trips, for combinations of distance, load and faults, in virtual
-//! time. `--nocapture` prints the figures.
+//! time. `--nocapture` prints the figures; `inf` means that the leader has lost its term.
 
 mod cell;
 
@@ -12,7 +12,7 @@ const ONE_AT_A_TIME: &str = include_str!("commit_times/one_at_a_time.txt");
 /// The writers, and the bytes of each command.
 const LOADS: [(usize, usize); 5] = [(64, 256), (1, 4096), (2, 1300), (16, 4096), (8, 100_000)];
 
-const CONDITIONS: [(Fault, Follower); 13] = [
+const CONDITIONS: [(Fault, Follower); 15] = [
     (Fault::None, Follower::Up),
     (Fault::None, Follower::Down),
     (Fault::None, Follower::Restarts),
@@ -26,6 +26,8 @@ const CONDITIONS: [(Fault, Follower); 13] = [
     (Fault::Slow, Follower::Restarts),
     (Fault::ShortQueue, Follower::Up),
     (Fault::LostBatches, Follower::Up),
+    (Fault::LongerRoute, Follower::Up),
+    (Fault::SmallBuffers, Follower::Up),
 ];
 
 fn cells() -> Vec<Cell> {
@@ -78,10 +80,7 @@ fn limit(cell: &Cell) -> f64 {
 fn check(cells: impl Iterator<Item = Cell>) {
     let mut wrong = Vec::new();
     for cell in cells {
-        let Some(time) = cell.run() else {
-            wrong.push(format!("{cell}: the leader loses its term"));
-            continue;
-        };
+        let time = cell.run().unwrap_or(f64::INFINITY);
         println!("{cell}: {time:.2}");
         let limit = limit(&cell);
         wrong.extend((time > limit).then(|| format!("{cell}: {time:.2} exceeds {limit:.2}")));

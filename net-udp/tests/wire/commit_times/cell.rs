@@ -37,6 +37,10 @@ pub enum Fault {
     /// The same with a queue of 10 ms, which overflows.
     ShortQueue,
     LostBatches,
+    /// The round trip grows by a fifth after the warm-up, which looks like a queue.
+    LongerRoute,
+    /// The receive buffers that older versions of Linux permit.
+    SmallBuffers,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -60,14 +64,16 @@ pub struct Cell {
 impl Cell {
     /// Whether nothing is lost or reordered, so that a short run shows the mean.
     pub fn is_steady(&self) -> bool {
-        matches!(self.fault, Fault::None | Fault::Slow) && self.follower != Follower::Restarts
+        use Fault::*;
+        matches!(self.fault, None | Slow | LongerRoute | SmallBuffers)
+            && self.follower != Follower::Restarts
     }
 
     fn link(&self) -> Uplink {
         let mut link = FAST;
         (link.round_trip, link.batches) = (self.round_trip_ms * MILLISECOND, Batches::Whole);
         match self.fault {
-            Fault::None => {}
+            Fault::None | Fault::LongerRoute | Fault::SmallBuffers => {}
             Fault::Loss(share) => link.loss = f64::from(share) / 1000.0,
             Fault::Reordering(share) => link.reordering = f64::from(share) / 1000.0,
             Fault::Slow => link.megabits = 10.0,
@@ -85,7 +91,10 @@ impl Cell {
         let (link, mut random) = (self.link(), Rng::with_seed(1));
         // Keys take processor time, and only a restart depends on them.
         let has_keys = self.follower == Follower::Restarts;
-        let mut cluster = Cluster::of(3, link, |it| it.keys = it.keys.take().filter(|_| has_keys));
+        let mut cluster = Cluster::of(3, link, |config| {
+            config.keys.take_if(|_| !has_keys);
+            config.receive_buffer = (self.fault == Fault::SmallBuffers).then_some(416 << 10);
+        });
         let round_trip = link.round_trip;
         cluster.network.cut = (self.follower != Follower::Up).then_some(2);
         let (begin, term) = (cluster.network.now(), cluster.raft(0).term());
@@ -118,6 +127,9 @@ impl Cell {
                     + round_trip
                         .max(20 * MILLISECOND)
                         .mul_f64(49.5 + random.f64());
+            }
+            if self.fault == Fault::LongerRoute && now >= begin + WARM_UP * round_trip {
+                cluster.network.link.round_trip = round_trip * 6 / 5;
             }
             cluster.step(next);
             let (now, leader) = (cluster.network.now(), cluster.raft(0));

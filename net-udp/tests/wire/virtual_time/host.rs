@@ -17,6 +17,7 @@ use super::network::Parcel;
 #[derive(Default)]
 pub struct Socket {
     has_offload: bool,
+    receive_buffer: Option<usize>,
     sent: Mutex<Vec<Parcel>>,
     arrived: Mutex<VecDeque<(SocketAddr, Vec<u8>)>>,
 }
@@ -33,7 +34,10 @@ pub struct Host {
 impl Host {
     /// The reader answers each question with as many bytes as its digits say.
     pub fn new(config: UdpConfig, inbox: Inbox, clock: Clock, seed: u64) -> Host {
-        let socket = Arc::new(Socket::new(config.offload));
+        let socket = Arc::new(Socket {
+            receive_buffer: config.receive_buffer,
+            ..Socket::new(config.offload)
+        });
         let system = Arc::new(Seeded(Mutex::new(Rng::with_seed(seed))));
         let udp = UdpTransport::over(config, socket.clone(), system, clock).unwrap();
         let length = |digits: &[u8]| str::from_utf8(digits).unwrap().parse().unwrap();
@@ -115,7 +119,7 @@ impl Datagrams for Socket {
     }
 
     fn receive_buffer(&self) -> usize {
-        4 << 20
+        self.receive_buffer.unwrap_or(4 << 20)
     }
 }
 
