@@ -36,7 +36,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The inbox, while the node runs. Each delivery has a read lock, so `stop` waits for them.
 type SharedInbox = Arc<RwLock<Option<Inbox>>>;
 
-/// A stream, and when it was opened or last confirmed.
+/// A stream, and when its receiver was last asked to confirm.
 type Connection = (TcpStream, Instant);
 
 struct Tcp {
@@ -122,11 +122,12 @@ async fn send(
     to: SocketAddr,
     message: &Message,
 ) -> io::Result<Connection> {
-    let (mut stream, mut confirmed) = match open {
+    let (mut stream, mut asked) = match open {
         Some(connection) => connection,
         None => {
-            let stream = TcpStream::connect(to).await?;
+            let mut stream = TcpStream::connect(to).await?;
             stream.set_nodelay(true)?;
+            stream.write_u32(0).await?;
             (stream, Instant::now())
         }
     };
@@ -135,12 +136,13 @@ async fn send(
     stream.write_all(&[&length[..], &bytes].concat()).await?;
     // A write only fills the kernel's buffer, so it succeeds during an outage. TCP then doubles its
     // pauses, and can stay silent for minutes after the network has returned.
-    if confirmed.elapsed() >= PATIENCE {
-        stream.write_u32(0).await?;
+    if asked.elapsed() >= PATIENCE {
+        // This byte answers the previous question, so a working connection does not wait here.
         stream.read_u8().await?;
-        confirmed = Instant::now();
+        stream.write_u32(0).await?;
+        asked = Instant::now();
     }
-    Ok((stream, confirmed))
+    Ok((stream, asked))
 }
 
 /// Starts a task for each connection. They end with this one.
