@@ -107,8 +107,9 @@ pub(super) struct Search {
     grace_end: Time,
     /// The next timeout.
     due: Time,
-    /// The leader according to the latest answer.
+    /// The leader according to the latest answer, and since when all answers have named it.
     named_leader: Option<NodeId>,
+    named_since: Time,
     tried: BTreeSet<NodeId>,
     closed: BTreeSet<NodeId>,
     /// The node that got the latest query.
@@ -144,6 +145,7 @@ impl Search {
             grace_end: now,
             due: now,
             named_leader: None,
+            named_since: now,
             tried: BTreeSet::new(),
             closed: BTreeSet::new(),
             last_queried: None,
@@ -327,6 +329,9 @@ impl Search {
         if self.info.target != Target::Leader {
             return None;
         }
+        if self.named_leader != Some(leader) {
+            self.named_since = now;
+        }
         self.named_leader = self.nodes.get(&leader).copied();
         let has_request = leader == self.current && self.is_open();
         // A node that has failed this request counts again if it states itself that it leads.
@@ -499,7 +504,7 @@ impl Search {
         let grown = (silence / 4)
             .max(2 * self.longest_sender_gap)
             .min(taken / 4);
-        let limit = if self.has_slow_leader(taken) {
+        let limit = if self.has_slow_leader(now) {
             LONGEST
         } else {
             DOUBLING_LIMIT.max(grown)
@@ -514,10 +519,10 @@ impl Search {
         was_slow && self.nodes.len() > 1 && !self.is_long()
     }
 
-    /// Whether a short request waits at a node that still leads after this time (rule 9).
-    fn has_slow_leader(&self, taken: Duration) -> bool {
+    /// Whether a short request waits at a node that has led for longer than a failover (rule 9).
+    fn has_slow_leader(&self, now: Time) -> bool {
         let is_at_leader = self.named_leader == Some(self.current) && self.is_open();
-        is_at_leader && taken >= FAILOVER && !self.is_long()
+        is_at_leader && now.since(self.named_since) >= FAILOVER && !self.is_long()
     }
 
     /// The grace for a long message includes two timeouts, so that the node can answer a query.

@@ -221,3 +221,13 @@ fn nodes_that_contradict_themselves_cause_no_loop() {
     }
     assert_eq!(search.take_steps().len() as u32, 1 + MAX_HOPS);
 }
+
+/// Its first copy may be lost.
+#[test]
+fn a_new_leader_is_not_slow_because_the_outage_was_long() {
+    let Case { info, end, .. } = Case::new(Leader::Silent, 1000);
+    let mut search = Search::new(Time::ZERO, info, [ONE, TWO].into(), ONE);
+    search.on_answer(Time::ZERO, TWO, &names(ONE), true);
+    search.on_answer(end, TWO, &names(TWO), true);
+    assert_eq!(search.due().since(end), Duration::from_millis(250));
+}
