@@ -27,8 +27,9 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
+    /// It begins after the first round. Until then, one late handshake makes a path seem distant.
     pub(super) fn is_paused(&self) -> bool {
-        self.backoff.is_paused()
+        self.round_end == 0 || self.backoff.is_paused()
     }
 
     /// When the latest ack arrived, if a transfer is in flight.

@@ -1,9 +1,11 @@
 //! Transfers of entries that overlap on a distant path, and the leader's repair of their loss.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::Message;
 use biglock::raft::Body;
+use biglock_udp::UdpTransport;
 
 use super::SEQUENTIAL;
 use super::network::{Fault, LONG, Network, entry};
@@ -49,25 +51,35 @@ pub(super) fn cross(net: &mut Network, mut after_each: impl FnMut(&mut Network))
 }
 
 /// The log of node 2, which outlasts its restarts.
-#[derive(Default)]
 struct Follower {
     last: u64,
     /// Whether it has refused an entry, and the leader has not yet reacted.
     has_conflict: bool,
-    /// Its restarts, and the messages that it has handled since the latest.
-    restarts: usize,
+    /// The transports of both nodes, and the messages that it has handled since its latest start.
+    transports: [Arc<UdpTransport>; 2],
     handled: usize,
 }
 
+fn transports(net: &Network) -> [Arc<UdpTransport>; 2] {
+    [1, 2].map(|id| net.process(id).udp)
+}
+
 impl Follower {
+    fn new(net: &Network) -> Follower {
+        Follower {
+            last: 0,
+            has_conflict: false,
+            transports: transports(net),
+            handled: 0,
+        }
+    }
+
     fn append(&mut self, net: &Network) {
-        let restarts = net
-            .faults
-            .iter()
-            .filter(|it| **it == Fault::Restart)
-            .count();
-        if restarts > self.restarts {
-            (self.restarts, self.handled) = (restarts, 0);
+        let [leader, own] = std::mem::replace(&mut self.transports, transports(net));
+        // A restarted leader has lost its queue, and compares the logs anew.
+        self.has_conflict |= !Arc::ptr_eq(&leader, &self.transports[0]);
+        if !Arc::ptr_eq(&own, &self.transports[1]) {
+            self.handled = 0;
         }
         for Message { body, .. } in &net.process(2).record().delivered[self.handled..] {
             self.handled += 1;
@@ -88,7 +100,8 @@ fn send_from(net: &mut Network, first: u64) {
 /// The leader repeats entries only after a conflict, which reaches it before or after the acks.
 fn pipeline(world: &World) {
     world.explore();
-    let (mut net, mut follower) = (distant_pair(world), Follower::default());
+    let mut net = distant_pair(world);
+    let mut follower = Follower::new(&net);
     send_from(&mut net, 2);
     assert_eq!(net.in_flight.len(), 5, "entries wait for an earlier ack");
     net.budget = (2, &[Fault::Lost, Fault::Reordered, Fault::Restart]);
