@@ -69,8 +69,8 @@ fn limit(cell: &Cell) -> f64 {
     let is_pipelined = cell.round_trip_ms >= 20 && cell.fault == Fault::None && cell.is_steady();
     match cell.arrival {
         _ if !is_pipelined || cell.writers == 1 => limit,
-        // The pace spreads a burst over half a round trip.
-        Arrival::Together => limit.min(1.6),
+        // The pace spreads a burst over half a round trip. The largest fills the link for longer.
+        Arrival::Together => limit.min(1.75),
         // The leader sends a limited number of messages before the first reply.
         _ if cell.writers > 16 => limit.min(1.5),
         _ => limit.min(1.15),
