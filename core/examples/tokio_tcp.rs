@@ -259,11 +259,11 @@ fn a_connection_is_kept_only_if_its_receiver_confirms() {
     Runtime::new().unwrap().block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (to, earlier) = (listener.local_addr().unwrap(), Instant::now() - PATIENCE);
-        let stream = TcpStream::connect(to).await.unwrap();
+        let (stream, _) = send(None, to, &message).await.unwrap();
         let mut sending = Box::pin(send(Some((stream, earlier)), to, &message));
         assert!(timeout(PATIENCE / 100, &mut sending).await.is_err());
         tokio::spawn(accept(listener, SharedInbox::default()));
-        let (_, confirmed) = timeout(PATIENCE * 30, sending).await.unwrap().unwrap();
-        assert!(confirmed > earlier);
+        let (_, asked) = timeout(PATIENCE * 30, sending).await.unwrap().unwrap();
+        assert!(asked > earlier);
     });
 }
