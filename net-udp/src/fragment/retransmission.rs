@@ -144,7 +144,7 @@ impl OutgoingMessage {
                 None if self.unsent < self.arrived.len() => {
                     self.unsent += 1;
                     path.batches.step();
-                    break (self.unsent - 1, self.urgent == 0 && path.takes_batches());
+                    break (self.unsent - 1, path.takes_batches());
                 }
                 None => {
                     self.urgent = 0;

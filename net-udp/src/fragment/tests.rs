@@ -317,6 +317,17 @@ fn only_a_client_on_another_machine_gets_the_smaller_window() {
     assert_eq!(window(senders().to(remote)), FAST.queue / 4);
 }
 
+/// A reply that waits behind those to other clients times out with nothing in flight.
+#[test]
+fn a_late_sender_keeps_its_batches() {
+    let mut world = World::new(1, SAFE_DATAGRAM, FAST);
+    world.sender = senders().for_client(([192, 0, 2, 1], 1).into());
+    world.transfer(&[7; 20_000]);
+    world.sender.begin(world.now, vec![7; 20_000].into());
+    let first = world.sender.poll(world.now + 100 * MILLISECOND);
+    assert!(first.unwrap().may_join());
+}
+
 /// A busy machine pauses the receiver at each step of a transfer, also between the handshakes.
 #[test]
 fn a_late_client_on_loopback_keeps_its_long_datagrams() {
