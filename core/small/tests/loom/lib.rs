@@ -6,7 +6,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `lecture.rs` | the lecture's election under plain loom, without any other file |
+//! | `lecture.rs` | the lecture's election under plain loom, which does not use this library |
 //! | `two_nodes.rs` | two whole nodes elect a leader, and commit a line |
 //! | `one_node.rs` | one whole node in chosen situations |
 //! | `generated.rs` | one whole node in each combination of roles, calls and events |
