@@ -1,5 +1,6 @@
 //! Raft as the paper and the dissertation describe it. The [page of this package](crate) lists the
-//! files.
+//! files. Two optimisations of Biglock are part of these rules: vote requests may leave during the
+//! candidate's write, and short messages wait for a near reply.
 //!
 //! A call of `events::…` leads to the extensions, and a first reading can skip it. If it returns
 //! a value, its comment names the usual one.

@@ -1,7 +1,6 @@
-//! What a node reports about itself: status, metrics, log and traces. `Raft` depends on none of it.
+//! What a node reports about itself: status, metrics, log and traces. No rule depends on any of it.
 //! A critical section only copies and counts; sorting and logging run without the lock.
 
-pub(super) mod apply;
 pub(super) mod commit_latency;
 pub(super) mod disk;
 pub(super) mod events;

@@ -6,10 +6,8 @@
 mod commit;
 mod follower;
 mod heartbeat;
-pub(crate) mod hung_files;
 mod leader;
 pub(crate) mod proposal;
-pub(crate) mod stalls;
 #[cfg(test)]
 mod tests;
 

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::extensions::events::LeaderExtensions;
 use crate::paper::client::read::Reads;
 use crate::paper::election::transfer::Transfer;
-use crate::paper::replication::stalls::Stall;
 use crate::{HeartbeatRound, NodeId, Progress, Tally};
 
 /// A node's role (figure 4). Each variant holds the data that only this role uses.
@@ -85,8 +84,6 @@ pub struct LeaderState {
     pub(crate) has_sent_timeout_now: bool,
     /// The log time at which the term began, and this node's time at that moment.
     pub(crate) log_clock: (Time, Time),
-    /// The members that stalled at the last heartbeat. This node may be among them.
-    pub(crate) stalls: BTreeMap<NodeId, Stall>,
     /// The state of the extensions. Its fields are private to them.
     pub(crate) ext: LeaderExtensions,
 }

@@ -1,17 +1,15 @@
-//! Finds hung, slow and full disks. Each problem is an event when it begins, and when it has ended.
-
-use std::fmt;
-#[cfg(test)]
-mod tests;
+//! What a node reports about disks: its own, and on a leader those of the followers. Each problem
+//! is an event when it begins, and when it has ended.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use biglock_base::time::micros;
 use serde::{Deserialize, Serialize};
 
 use super::lost_logs::LostLogs;
-use crate::raft::{Message, NodeId, Raft, StepDowns};
+use crate::raft::{Message, NodeId, Raft};
 use crate::{StorageError, Time};
 
 /// How well the disk of a node works, and which followers do not write.
@@ -67,18 +65,6 @@ impl fmt::Display for DiskCondition {
     }
 }
 
-/// A write is slow if it takes longer.
-const SLOW: Duration = Duration::from_millis(100);
-
-/// A disk is slow after this many slow writes in a row.
-const SLOW_IN_A_ROW: u32 = 3;
-
-/// A disk hangs if an access takes longer.
-const HUNG: Duration = Duration::from_secs(1);
-
-/// A disk has recovered after this long without a slow write.
-const CALM: Duration = Duration::from_secs(3);
-
 /// A follower is reported if it stalls for this long.
 const STALLED: Duration = Duration::from_secs(3);
 
@@ -99,40 +85,9 @@ pub(crate) enum DiskEvent {
     FollowerLostLog(NodeId),
 }
 
-/// An access to the disk that is in progress.
-#[derive(Clone, Copy)]
-pub(crate) struct Access {
-    pub(super) began: Time,
-    /// The time that its size needs on a sound disk.
-    allowance: Duration,
-}
-
-impl Access {
-    pub(crate) fn new(began: Time, bytes: u64) -> Access {
-        // 10 MB per second.
-        let allowance = Duration::from_micros(bytes / 10);
-        Access { began, allowance }
-    }
-
-    pub(super) fn hangs_at(self) -> Time {
-        self.began + self.allowance + HUNG
-    }
-}
-
-/// Watches the disk of a node and, on a leader, the progress of the followers.
+/// Records damage, a lack of room, and the followers that do not write.
 #[derive(Default)]
-pub(crate) struct DiskWatch {
-    write: Option<Access>,
-    /// The access of the transfer thread, and how many it has left, this one included.
-    accesses: Option<(Access, usize)>,
-    pub(crate) step_downs: StepDowns,
-    condition: DiskCondition,
-    /// Whether the log knows that the disk has hung since it was last healthy.
-    has_hung: bool,
-    slow_in_a_row: u32,
-    /// When the latest slow access ended, and how long it took.
-    last_slow: (Time, Duration),
-    slow_writes: u64,
+pub(crate) struct DiskProblems {
     failed_reads: u64,
     is_replacing: bool,
     lacks_room: bool,
@@ -143,60 +98,11 @@ pub(crate) struct DiskWatch {
     events: Vec<DiskEvent>,
 }
 
-impl DiskWatch {
-    pub(crate) fn write_begins(&mut self, now: Time, bytes: u64) {
-        self.write = Some(Access::new(now, bytes));
-    }
-
-    pub(crate) fn write_ends(&mut self, now: Time) {
-        let Some(Access { began, allowance }) = self.write.take() else {
-            return;
-        };
-        let took = now.since(began);
-        if took > SLOW + allowance {
-            self.slow_writes += 1;
-            self.slow_in_a_row = self.slow_in_a_row.saturating_add(1);
-            self.last_slow = (now, took);
-        } else {
-            self.slow_in_a_row = 0;
-        }
-        if self.slow_in_a_row >= SLOW_IN_A_ROW && self.condition == DiskCondition::Healthy {
-            self.condition = DiskCondition::Slow;
-            self.events.push(DiskEvent::IsSlow(took));
-        }
-        self.update(now);
-    }
-
-    /// The transfer thread begins this many accesses, one after the other. The first ones read this
-    /// many bytes.
-    pub(crate) fn accesses_begin(&mut self, now: Time, count: usize, bytes: usize) {
-        self.accesses = (count > 0).then_some((Access::new(now, bytes as u64), count));
-    }
-
-    pub(crate) fn accesses_end(&mut self, now: Time, ended: usize) {
-        if let Some((access, count)) = self.accesses {
-            if access.hangs_at() <= now {
-                self.last_slow = (now, now.since(access.began));
-            }
-            self.accesses_begin(now, count.saturating_sub(ended), 0);
-            self.update(now);
-        }
-    }
-
-    /// From when on the present access of the transfer thread counts as hung.
-    pub(crate) fn access_hangs_at(&self) -> Time {
-        self.accesses
-            .map_or(Time::NEVER, |(access, _)| access.hangs_at())
-    }
-
+impl DiskProblems {
     pub(crate) fn receives(&mut self, raft: &Raft, now: Time, message: &Message) {
         if self.lost_logs.receives(raft, now, message) {
             self.events.push(DiskEvent::FollowerLostLog(message.from));
         }
-    }
-
-    pub(crate) fn hangs(&self) -> bool {
-        self.condition == DiskCondition::Hung
     }
 
     pub(crate) fn read_failed(&mut self) {
@@ -222,48 +128,8 @@ impl DiskWatch {
         }
     }
 
-    /// The access in progress that hangs first.
-    fn oldest(&self) -> Option<Access> {
-        let access = self.accesses.map(|(access, _)| access);
-        let all = self.write.into_iter().chain(access);
-        all.min_by_key(|access| access.hangs_at())
-    }
-
-    /// When a slow disk is healthy again, unless a write is slow before that.
-    fn recovers_at(&self) -> Option<Time> {
-        // A disk whose writes were all slow must show a fast one.
-        let recovers = self.condition == DiskCondition::Slow && self.slow_in_a_row <= 1;
-        recovers.then(|| self.last_slow.0 + CALM)
-    }
-
-    /// When the condition changes if no access begins or ends.
-    pub(crate) fn due(&self) -> Option<Time> {
-        match self.oldest() {
-            Some(_) if self.condition == DiskCondition::Hung => None,
-            Some(access) => Some(access.hangs_at()),
-            None => self.recovers_at(),
-        }
-    }
-
-    fn update(&mut self, now: Time) {
-        if let Some(hung) = self.oldest().filter(|access| access.hangs_at() <= now) {
-            self.condition = DiskCondition::Hung;
-            if !std::mem::replace(&mut self.has_hung, true) {
-                self.events.push(DiskEvent::Hangs(now.since(hung.began)));
-            }
-        } else if self.condition == DiskCondition::Hung {
-            self.condition = DiskCondition::Slow;
-        }
-        if self.write.is_none() && self.recovers_at().is_some_and(|at| at <= now) {
-            (self.condition, self.has_hung) = (DiskCondition::Healthy, false);
-            self.step_downs = StepDowns::default();
-            self.events.push(DiskEvent::Recovered);
-        }
-    }
-
-    /// Finds the changes that only time causes. A leader calls it with each heartbeat.
-    pub(crate) fn check(&mut self, raft: &Raft, now: Time) {
-        self.update(now);
+    /// Finds the followers that stall, or have recovered. A leader calls it with each heartbeat.
+    pub(crate) fn check_followers(&mut self, raft: &Raft, now: Time) {
         let members = raft.members();
         self.stalled.retain(|&id| members.contains(id));
         for id in members.ids().filter(|&id| id != raft.id()) {
@@ -279,8 +145,8 @@ impl DiskWatch {
         }
     }
 
-    /// The events of the section that ends now.
-    pub(crate) fn take_events(&mut self, raft: &Raft) -> Vec<DiskEvent> {
+    /// Moves the events of the section that ends now to the end of `events`.
+    pub(crate) fn take_events(&mut self, raft: &Raft, events: &mut Vec<DiskEvent>) {
         if self.is_replacing && !raft.has_damage() {
             self.is_replacing = false;
             self.events.push(DiskEvent::Replaced);
@@ -288,22 +154,18 @@ impl DiskWatch {
         if !self.stalled.is_empty() && raft.role().leading().is_none() {
             self.stalled.clear();
         }
-        std::mem::take(&mut self.events)
+        events.append(&mut self.events);
     }
 
-    pub(crate) fn status(&self, raft: &Raft, now: Time) -> DiskStatus {
-        let hung = self
-            .oldest()
-            .filter(|_| self.condition == DiskCondition::Hung);
+    /// Adds these problems to a status that has the condition of the disk.
+    pub(crate) fn add_to(&self, status: DiskStatus, raft: &Raft) -> DiskStatus {
         DiskStatus {
-            condition: self.condition,
-            delay: hung.map_or(self.last_slow.1, |access| now.since(access.began)),
-            slow_writes: self.slow_writes,
             failed_reads: self.failed_reads,
             damaged: raft.has_damage(),
             stalled_followers: self.stalled.clone(),
             lacks_room: self.lacks_room,
             abandoned_snapshots: self.abandoned_snapshots,
+            ..status
         }
     }
 }

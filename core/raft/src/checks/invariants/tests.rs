@@ -66,7 +66,6 @@ fn leads(others: &[u64]) -> Role {
         transfer: None,
         has_sent_timeout_now: false,
         log_clock: (Time::ZERO, Time::ZERO),
-        stalls: Default::default(),
         ext: Default::default(),
     })
 }

@@ -1,10 +1,11 @@
-//! Finds a state machine or a callback that blocks the apply thread.
+//! Finds a state machine or a callback that blocks the apply thread. The node reports that, and a
+//! leader may step down if its files hang too.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::disk::Access;
+use super::disk_watch::Access;
 use crate::Time;
 
 /// Counts the commands and callbacks from which the apply thread has returned. A turn has thousands
