@@ -8,6 +8,7 @@ mod data;
 mod ending;
 #[cfg(feature = "layout-check")]
 mod layout_check;
+mod lost_wake_up;
 mod messages;
 mod nodes;
 mod sentences;

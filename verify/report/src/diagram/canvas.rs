@@ -264,7 +264,7 @@ impl<'a> Canvas<'a> {
     /// diagram is a file of its own.
     pub(super) fn finish(mut self, name: &str, style: bool) -> Markup {
         let diagram = self.diagram;
-        let ending = diagram.ending();
+        let ending = diagram.ending_of_picture();
         let is_good = !diagram.goal.is_empty();
         self.y += PAD;
         self.rule(if is_good { "quiet" } else { "bad" });

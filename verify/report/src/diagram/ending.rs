@@ -55,6 +55,28 @@ impl Diagram {
         Ending { message, sentence }
     }
 
+    /// The same for an SVG, whose message does not begin by repeating the sentence.
+    pub(super) fn ending_of_picture(&self) -> Ending {
+        let mut ending = self.ending();
+        let mut lines = ending.message.iter_mut();
+        if let Some(lost) = self.lost_wake_up() {
+            let (holder, sleeper) = (&self.lanes[lost.holder], &self.lanes[lost.sleeper]);
+            ending.sentence = format!(
+                "lost wake-up: {sleeper} need not wait for {} any longer, so {holder} must \
+                 broadcast before it releases the lock",
+                lost.event
+            );
+            // The place in this message is that of the monitor's check, not of the mistake.
+            lines.take(1).for_each(String::clear);
+        } else if let Some(first) = lines.next()
+            && let Some(rest) = first.strip_prefix(&ending.sentence)
+        {
+            *first = rest.trim().into();
+        }
+        ending.message.retain(|line| !line.is_empty());
+        ending
+    }
+
     /// The reached goal. Some goals are events for which a thread waits.
     fn reached(&self) -> String {
         let goal = &self.goal;

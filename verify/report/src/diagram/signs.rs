@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::thread_lines::{Line, Sign};
-use super::{Act, Cause, Diagram, Journey, Row, Story};
+use super::{Act, Cause, Diagram, Journey, Row, Story, svg};
 
 /// The largest width of an explanation.
 const WIDTH: usize = 100;
@@ -87,7 +87,15 @@ pub(super) fn of_boxes(diagram: &Diagram) -> String {
                 ),
                 (
                     has(|act| matches!(act, Act::Sleeps(_))),
-                    "On a dotted line a thread sleeps until an arrow wakes it.",
+                    "At zz a thread releases the lock, and sleeps along the dotted line.",
+                ),
+                (
+                    !svg::wakes(rows).is_empty(),
+                    "A solid arrow to that line wakes it.",
+                ),
+                (
+                    diagram.lost_wake_up().is_some(),
+                    "The crossed-out arrow is the missing broadcast.",
                 ),
             ];
             parts.extend(

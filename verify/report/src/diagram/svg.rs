@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use maud::Markup;
 
 use super::canvas::{Canvas, Frame, LIFE, LINE, PAD};
+use super::lost_wake_up::LostWakeUp;
 use super::{Act, DEADLOCK, Diagram, FIRST_MONITOR, Row, Story, messages, nodes};
 use crate::output::words::thousands;
 
@@ -156,7 +157,7 @@ fn whole_steps(rows: &[Row]) -> Option<usize> {
 }
 
 /// For each row that ends a box, the threads that it woke and that continued. Each gets an arrow.
-fn wakes(rows: &[Row]) -> BTreeMap<usize, Vec<usize>> {
+pub(super) fn wakes(rows: &[Row]) -> BTreeMap<usize, Vec<usize>> {
     let mut all: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     // The threads that each lane has woken in its open box, and the row that woke each lane.
     let mut rouses: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
@@ -363,30 +364,57 @@ impl<'a> Painter<'a> {
         self.canvas.rule("quiet");
     }
 
+    /// Ends the holder's box with the broadcast that it lacks, and a crossed-out arrow.
+    fn missing_broadcast(&mut self, lost: LostWakeUp<'_>) {
+        let Some(mut stay) = self.threads[lost.holder].inside.pop() else {
+            return;
+        };
+        let text = format!(
+            "MISSING: a broadcast to {}",
+            self.diagram.lanes[lost.sleeper]
+        );
+        self.canvas
+            .text(lost.holder, stay.at.depth, "missing", &text);
+        let y = self.canvas.y - LINE / 2;
+        stay.at.class += " bad";
+        self.canvas.close(&stay.at);
+        let to = self.canvas.x(lost.sleeper) + LIFE;
+        // The edge of the box that faces the sleeper.
+        let left = self.canvas.x(lost.holder);
+        let from = to.clamp(left, left + self.canvas.width);
+        self.canvas.arrow("missing", &[(from, y), (to, y)]);
+        self.canvas.cross("bad", from.midpoint(to), y, 6);
+    }
+
     /// Draws the threads that never continued, and marks the failure.
     fn end(&mut self, last: Option<usize>, deadlock: bool) {
+        let lost = self.diagram.lost_wake_up();
+        if let Some(lost) = lost {
+            self.missing_broadcast(lost);
+        }
         let top = self.canvas.y + PAD;
         let mut bottom = top;
         for lane in 0..self.threads.len() {
             let thread = &self.threads[lane];
+            let is_stuck = deadlock || lost.is_some_and(|lost| lost.sleeper == lane);
             // A thread in a box needs no text: its box stays open.
             let text = match (thread.wants, thread.asleep) {
                 (Some((node, section)), _) => {
                     format!("wants {}", self.diagram.place(node, section))
                 }
-                (None, Some((_, what))) if deadlock => format!("still waits for {what}"),
+                (None, Some((_, what))) if is_stuck => format!("still waits for {what}"),
                 // It may have been woken without having run since.
                 (None, Some((_, what))) => format!("last seen waiting for {what}"),
                 (None, None) => continue,
             };
-            let class = if deadlock { "stuck" } else { "rest" };
+            let class = if is_stuck { "stuck" } else { "rest" };
             self.canvas.y = top;
             let depth = thread.inside.len();
             if let Some((since, _)) = thread.asleep {
-                let line = if deadlock { "stuck" } else { "asleep" };
+                let line = if is_stuck { "stuck" } else { "asleep" };
                 self.canvas.life(lane, since, top + PAD, line);
             } else if let Some(since) = thread.awake {
-                let line = if deadlock { "stuck" } else { "awake" };
+                let line = if is_stuck { "stuck" } else { "awake" };
                 self.canvas.life(lane, since, top + PAD, line);
             }
             let at = self.canvas.open(lane, depth, &format!("box {class}"));
@@ -404,7 +432,7 @@ impl<'a> Painter<'a> {
                 stay.at.class += if broke { " open bad" } else { " open" };
                 self.canvas.close(&stay.at);
             }
-            if broke {
+            if broke && lost.is_none() {
                 let x = self.canvas.x(lane) + LIFE;
                 let y = self.threads[lane].last + PAD + 5;
                 self.canvas.cross("bad", x, y, 6);

@@ -260,3 +260,69 @@ fn a_sentence_that_repeats_the_message_can_be_omitted() {
     let text = diagram.screen_text_without_repeat();
     assert!(text.ends_with(&format!("\n\n  X  {broken}\n")), "{text}");
 }
+
+const LOST: &str = "lost wake-up: one still waits for mail when its predicate is true (thread \
+                    other, which held the lock to post) (monitor.rs:7)";
+
+/// The first thread sleeps, and the second then takes the lock.
+fn posts_to_a_sleeper() -> Vec<Row> {
+    vec![
+        did(0, Act::Enters(1, "fetch".into())),
+        did(0, Act::Sleeps("mail".into())),
+        did(1, Act::Enters(1, "post".into())),
+    ]
+}
+
+#[test]
+fn a_picture_shows_which_broadcast_is_missing() {
+    let drawn = diagram(posts_to_a_sleeper(), LOST);
+    let svg = drawn.svg_file("x");
+    for part in [
+        ">MISSING: a broadcast to one<",
+        ">still waits for mail<",
+        "\"arrow missing\"",
+        "other must broadcast",
+    ] {
+        assert!(svg.contains(part), "{part}: {svg}");
+    }
+    assert_eq!(svg.matches(">lost wake-up").count(), 1, "{svg}");
+    assert!(!svg.contains("monitor.rs") && drawn.text().contains(LOST));
+}
+
+#[test]
+fn a_picture_blames_no_thread_that_the_steps_do_not_show() {
+    for (at, row) in [
+        (2, Row::LeftOut(9)),
+        (2, did(0, Act::Wakes(1, "fetch".into()))),
+        (3, did(1, Act::Leaves(false))),
+    ] {
+        let mut rows = posts_to_a_sleeper();
+        rows.insert(at, row);
+        let svg = diagram(rows, LOST).svg_file("x");
+        assert!(
+            !svg.contains("MISSING") && svg.contains("monitor.rs"),
+            "{svg}"
+        );
+    }
+}
+
+#[test]
+fn a_picture_states_its_failure_once_and_keeps_the_place() {
+    let svg = diagram(section(0, "count", "1"), "the sum is wrong (a.rs:7)").svg_file("x");
+    assert_eq!(svg.matches(">the sum is wrong").count(), 1, "{svg}");
+    assert!(svg.contains(">(a.rs:7)<"), "{svg}");
+}
+
+#[test]
+fn a_picture_explains_arrows_only_if_it_has_some() {
+    let legend = |rows| super::signs::of_boxes(&diagram(rows, "x"));
+    let mut rows = posts_to_a_sleeper();
+    rows.extend([did(1, Act::Rouses(0)), did(1, Act::Leaves(true))]);
+    let asleep = legend(rows.clone());
+    assert!(
+        asleep.contains("zz") && !asleep.contains("arrow"),
+        "{asleep}"
+    );
+    rows.push(did(0, Act::Wakes(1, "fetch".into())));
+    assert!(legend(rows).contains("arrow"));
+}
