@@ -21,7 +21,8 @@ fn main() {
         }
     };
     println!(
-        "\nTime without a leader after {CRASHES} simulated crashes for each row, seed {seed}\n"
+        "\nTime without a leader after {CRASHES} simulated crashes for each row (150-151: a \
+         tenth), seed {seed}\n"
     );
     let figure = Figure::simulate(seed);
     let plot = Path::new(env!("CARGO_TARGET_TMPDIR")).join("figure-16.svg");

@@ -4,9 +4,9 @@
 
 pub mod outage;
 
-use std::iter;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
+use std::{iter, mem};
 
 use fastrand::Rng;
 use outage::{Conditions, crash};
@@ -35,6 +35,14 @@ pub struct Range {
 
 const fn range(min: u64, max: u64, paper: Option<[u64; 5]>) -> Range {
     Range { min, max, paper }
+}
+
+impl Range {
+    /// Whether its elections take very many terms. A tenth of the crashes is then enough, and only
+    /// the table shows them: their curve would squeeze all others into a corner.
+    fn is_narrow(&self) -> bool {
+        self.max - self.min == 1
+    }
 }
 
 /// The upper part of the figure: the same shortest timeout. It also has the last range of the lower
@@ -146,9 +154,11 @@ impl Figure {
     /// If a cluster elects no leader within ten minutes.
     pub fn simulate(seed: u64) -> Figure {
         let all = |range: Range| {
-            // Such elections take so many terms that a tenth of them is enough.
-            let narrow = range.max - range.min == 1;
-            let crashes = if narrow { CRASHES / 10 } else { CRASHES };
+            let crashes = if range.is_narrow() {
+                CRASHES / 10
+            } else {
+                CRASHES
+            };
             Servers::ALL.map(|servers| simulate(range, servers, crashes, seed))
         };
         thread::scope(|scope| {
@@ -198,9 +208,10 @@ impl Figure {
         let diagrams = [
             diagram(
                 "More randomness in the election timeout",
-                &[50, 100, 200, 500, 1000, 2000, 5000, 10000, 20000, 50000],
+                &[80, 100, 150, 200, 300, 500, 1000, 2000, 3000],
                 self.upper
                     .iter()
+                    .filter(|[described, ..]| !described.range.is_narrow())
                     .chain(self.lower.last())
                     .map(line)
                     .collect(),
@@ -226,14 +237,15 @@ impl Figure {
         let mut lines = vec![table.heading()];
         for simulated in self.lower.iter().chain(self.upper.iter().rev()) {
             let Range { min, max, paper } = simulated[0].range;
-            let Some(paper) = paper else {
-                continue;
-            };
-            let cells = iter::once("paper".into()).chain(paper.map(|time| time.to_string()));
-            lines.push(table.row(&format!("{min}-{max}"), cells));
+            // Only the first row of a range names it.
+            let mut name = format!("{min}-{max}");
+            if let Some(paper) = paper {
+                let cells = iter::once("paper".into()).chain(paper.map(|time| time.to_string()));
+                lines.push(table.row(&mem::take(&mut name), cells));
+            }
             for one in simulated {
                 let cells = iter::once(one.servers.name().into()).chain(one.cells());
-                lines.push(table.row("", cells));
+                lines.push(table.row(&mem::take(&mut name), cells));
             }
         }
         lines.join("\n") + "\n"

@@ -89,7 +89,8 @@ const STYLE: &str = "\
 </style>
 ";
 
-/// Draws the diagrams. `legend` explains solid lines, dashed lines and marks.
+/// Draws the diagrams. `legend` explains solid lines, dashed lines and marks. The last lines of all
+/// diagrams have the same colours.
 pub fn svg(diagrams: &[Diagram], legend: Option<[&str; 3]>) -> String {
     let height = HEIGHT * diagrams.len() as f64 + 10.0;
     let mut svg = format!(
@@ -97,10 +98,12 @@ pub fn svg(diagrams: &[Diagram], legend: Option<[&str; 3]>) -> String {
          width=\"{WIDTH}\" height=\"{height}\">\n{STYLE}\
          <rect class=\"back\" width=\"{WIDTH}\" height=\"{height}\"/>\n"
     );
+    let most_lines = diagrams.iter().map(|diagram| diagram.lines.len()).max();
     for (number, diagram) in diagrams.iter().enumerate() {
         let top = HEIGHT * number as f64 + TOP;
         svg += &diagram.axes(top);
-        svg += &diagram.lines_and_legend(top, legend);
+        let unused = most_lines.unwrap_or(0) - diagram.lines.len();
+        svg += &diagram.lines_and_legend(top, unused, legend);
     }
     svg + "</svg>\n"
 }
@@ -124,12 +127,14 @@ impl Diagram {
         svg + &text(middle, bottom + 36.0, "middle", self.axis)
     }
 
-    fn lines_and_legend(&self, top: f64, legend: Option<[&str; 3]>) -> String {
+    /// The lines, which skip the first `unused` colours, and their names.
+    fn lines_and_legend(&self, top: f64, unused: usize, legend: Option<[&str; 3]>) -> String {
         let (mut svg, bottom) = (String::new(), top + PLOT);
         let (from, middle, to) = (RIGHT + 16.0, RIGHT + 28.0, RIGHT + 40.0);
         let sample = |colour, dashes, y: f64| line(colour, dashes, &format!("M{from} {y}H{to}"));
         let label = |y: f64, name: &str| text(to + 8.0, y + 4.0, "start", name);
-        for (number, (one, colour)) in self.lines.iter().zip(COLOURS).enumerate() {
+        let colours = COLOURS.into_iter().skip(unused);
+        for (number, (one, colour)) in self.lines.iter().zip(colours).enumerate() {
             if !one.dashed.is_empty() {
                 svg += &line(colour, DASHES, &self.curve(bottom, &one.dashed));
             }
