@@ -81,3 +81,18 @@ fn the_course_shows_a_stored_diagram() {
     assert!(!is_excerpt(&diagram.replacen("node", "nod", 1), &stored));
     assert!(!is_excerpt(&diagram.replacen("...\n", "", 1), &stored));
 }
+
+/// `rev` is a part of the source, so two forms in one manifest give two copies of `biglock`.
+#[test]
+fn all_dependency_lines_on_the_pages_have_one_source() {
+    const SOURCE: &str = r#"{ git = "https://YOUR-HOST/biglock.git", rev = "COMMIT""#;
+    let mut count = 0;
+    for page in crate::all() {
+        let text = read(&page.path);
+        for line in text.lines().filter(|line| line.contains("{ git = ")) {
+            assert!(line.contains(SOURCE), "{}: {line}", page.path);
+            count += 1;
+        }
+    }
+    assert!(count >= 7, "only {count} lines were checked");
+}
