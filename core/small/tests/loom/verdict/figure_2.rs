@@ -182,6 +182,11 @@ pub(crate) fn leader_commit() {
     let mut server = Server::new(Leader, &[1, 2]);
     server.receive(2, 3, matched(2));
     server.receive(3, 3, matched(2));
+    let rule = "matchIndex is what a reply confirms, not the end of the leader's log";
+    assert!(
+        server.raft.commit() <= 2,
+        "{rule}: no follower has entry 3, but it is committed"
+    );
     let rule = "a leader commits no entry of an earlier term by counting (figure 8)";
     assert_eq!(server.raft.commit(), 0, "{rule}");
     server.receive(2, 3, matched(3));
