@@ -11,8 +11,12 @@ const BUDGET: usize = 10_000;
 
 pub(crate) const BUDGET_VARIABLE: &str = "BIGLOCK_EXECUTIONS";
 
-/// The test of the other program.
-const LECTURE: &str = "lecture_election";
+/// The tests of the other program.
+const LECTURE: [&str; 3] = [
+    "lecture_election",
+    "lecture::mpsc::behaves_like_std",
+    "lecture::unseen::gets_advice",
+];
 
 pub(crate) struct Options {
     pub(crate) tests: Vec<&'static Test>,
@@ -44,7 +48,7 @@ impl Options {
             (wanted.is_empty() || wanted.iter().any(matches)) && !skipped.iter().any(matches)
         };
         let mut tests = Vec::from_iter(TESTS.iter().filter(|test| is_selected(test.name)));
-        if tests.is_empty() && !is_selected(LECTURE) {
+        if tests.is_empty() && !LECTURE.into_iter().any(is_selected) {
             return Err("no test has such a name. `cargo verify-small --list` prints all".into());
         }
         let has_model = tests.iter().any(|test| matches!(test.body, Body::Model(_)));
