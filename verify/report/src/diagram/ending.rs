@@ -62,8 +62,8 @@ impl Diagram {
         if let Some(lost) = self.lost_wake_up() {
             let (holder, sleeper) = (&self.lanes[lost.holder], &self.lanes[lost.sleeper]);
             ending.sentence = format!(
-                "lost wake-up: {sleeper} need not wait for {} any longer, so {holder} must \
-                 broadcast before it releases the lock",
+                "lost wake-up: {sleeper} waits for {} and must look again, but {holder} releases \
+                 the lock without waking it",
                 lost.event
             );
             // The place in this message is that of the monitor's check, not of the mistake.

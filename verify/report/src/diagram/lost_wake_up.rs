@@ -35,10 +35,8 @@ impl Diagram {
             })
         };
         let (holder, _) = latest_first.clone().next()?;
-        let holds = matches!(
-            last_use_of_a_lock(holder)?,
-            Act::Enters(..) | Act::Wakes(..)
-        );
+        // A thread that has only woken may find a change that another made outside the lock.
+        let holds = matches!(last_use_of_a_lock(holder)?, Act::Enters(..));
         let mut sleepers = (0..self.lanes.len()).filter(|&lane| {
             self.lanes[lane] == name
                 && matches!(last_use_of_a_lock(lane), Some(Act::Sleeps(what)) if what == event)

@@ -281,7 +281,7 @@ fn a_picture_shows_which_broadcast_is_missing() {
         ">MISSING: a broadcast to one<",
         ">still waits for mail<",
         "\"arrow missing\"",
-        "other must broadcast",
+        "but other releases",
     ] {
         assert!(svg.contains(part), "{part}: {svg}");
     }
@@ -295,6 +295,7 @@ fn a_picture_blames_no_thread_that_the_steps_do_not_show() {
         (2, Row::LeftOut(9)),
         (2, did(0, Act::Wakes(1, "fetch".into()))),
         (3, did(1, Act::Leaves(false))),
+        (3, did(1, Act::Wakes(1, "post".into()))),
     ] {
         let mut rows = posts_to_a_sleeper();
         rows.insert(at, row);
