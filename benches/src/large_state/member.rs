@@ -75,7 +75,7 @@ pub enum Report {
     Snapshot,
     /// A command was committed after so many nanoseconds.
     Commit(u64),
-    /// The machine delayed a thread that only sleeps by so many nanoseconds, more than ever before.
+    /// The longest delay so far of a thread that only sleeps, in nanoseconds.
     Stall(u64),
 }
 
