@@ -1,17 +1,21 @@
-//! Suspends a faster way of sending after it has failed.
+//! Exponential backoff for an optimization (GSO batching or pipelining) that is suspended after a
+//! loss.
 
-/// A pause grows to at most this many times its first length.
+/// A pause grows to at most this multiple of its initial length.
 const MAX_FACTOR: u32 = 256;
 
-/// Failures are forgotten after this many times the first length without one.
+/// After `TRUSTED × initial length` successful steps, the next pause has the initial length again.
 const TRUSTED: u32 = 4;
 
-/// Pauses that double while failures follow each other closely. They count steps of work and not
-/// time, or each message on a quiet path would fail anew.
+/// A pause that doubles whenever another failure comes soon after its end.
+///
+/// It is measured in steps of work, such as fragments sent. A pause measured in time would expire
+/// between the messages on a quiet path, and every message would run into the same failure.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Backoff {
-    /// The length of the latest pause, and the steps since it began.
+    /// The length of the latest pause, in steps.
     pause: u32,
+    /// The steps since that pause began, including those after its end.
     steps: u32,
 }
 
@@ -24,7 +28,8 @@ impl Backoff {
         self.steps = self.steps.saturating_add(1);
     }
 
-    /// Begins a pause of at least `first` steps. A failure during a pause is part of its cause.
+    /// Begins a pause. `first` is the initial length, in steps. A failure during a pause is
+    /// ignored, because it belongs to the incident that caused the pause.
     pub(super) fn fail(&mut self, first: u32) {
         self.pause = match self.steps.checked_sub(self.pause) {
             None => return,

@@ -1,7 +1,10 @@
-//! Congestion control: the window and the timeout of a sender, from the loss and the delay.
+//! Congestion control: derives a sender's window, pacing and retransmission timeout from the
+//! measured round-trip time (RTT) and loss.
 //!
-//! Heartbeats wait in the same queues of the network as fragments. So the delay limits the window
-//! long before anything is lost, and the fragments of a window are spread over a round trip.
+//! Heartbeats share the network's queues with fragments. A window that grew until datagrams were
+//! lost would fill those queues, delay the heartbeats and cause elections. So the window shrinks as
+//! soon as the RTT shows too much queueing delay, and its fragments are paced over one RTT. A
+//! second, loss-based limit handles buffers that overflow before they add that much delay.
 
 use std::time::Duration;
 
@@ -12,100 +15,108 @@ use crate::codec::SAFE_DATAGRAM;
 use crate::round_trip::RoundTrip;
 use crate::socket::batch::LONGEST_JOINED;
 
-/// The longest datagram between two processes of one machine, in bytes. Loopback carries 65,536
-/// bytes with headers, but the system needs twice the memory for datagrams that exceed half of it.
+/// The datagram size on loopback, in bytes. Loopback carries 65,536 bytes including headers, but
+/// the kernel needs twice the memory for a datagram above half of that size.
 pub(super) const LOOPBACK_DATAGRAM: usize = 32_000;
 
-/// The length that every host accepts: 576 bytes with the headers of IPv4.
+/// The datagram size that every host accepts: 576 bytes minus the IPv4 and UDP headers.
 const MIN_DATAGRAM: usize = 548;
 
-/// The number of fragments that may always be in flight.
+/// The number of fragments that may be in flight however small the window is.
 const MIN_FRAGMENTS: usize = 2;
 
-/// The window on a path of unknown speed: some bytes, and what half of 1 Mbit/s carries in a round
-/// trip. The rate is in bytes per second.
+/// The initial window is `FIRST_WINDOW + FIRST_RATE × minimum RTT` bytes. The rate is in bytes per
+/// second, and equals half of a 1 Mbit/s link.
 const FIRST_WINDOW: usize = 3600;
 const FIRST_RATE: f64 = 62_500.0;
 
-/// The range to which loss and buffers limit the bytes in flight. The end is below the usual size
-/// of a send buffer, so that other messages find room there.
+/// The bounds of the loss-based limit, in bytes. The maximum is below the usual size of a socket's
+/// send buffer, which leaves space there for other messages.
 const MIN_LIMIT: usize = 16 << 10;
 const MAX_LIMIT: usize = 1 << 20;
 
-/// The largest window of an answer to a client: these bytes, or what this rate carries in a round
-/// trip. The delay alone permits a queue that slows each commit, and it shows a token bucket only
-/// when a whole window waits there. The rate, in bytes per second, carries the longest answer in
+/// The window for a reply to a remote client is at most `max(ANSWER_WINDOW, ANSWER_RATE × minimum
+/// RTT)` bytes.
+///
+/// Replies share the node's link with replication, and the delay-based window does not protect it
+/// enough: the tolerated queueing delay would slow every commit, and a token bucket shows no delay
+/// until a whole window is stuck in it. At this rate, in bytes per second, the largest reply takes
 /// less than half of a client's default timeout.
 const ANSWER_WINDOW: usize = 52 << 10;
 const ANSWER_RATE: f64 = 4e6;
 
-/// The limits of the time without an ack after which the sender repeats fragments. The upper one is
-/// higher if two round trips take longer.
+/// The bounds of the retransmission timeout. The upper bound rises to two RTTs if that is longer.
 const MIN_TIMEOUT: Duration = Duration::from_millis(4);
 const MAX_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The shortest timeout without a recent measurement.
+/// The minimum retransmission timeout while there is no recent RTT sample.
 const FIRST_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// The delay that the sender's own fragments may add.
+/// The queueing delay that the sender tolerates before it shrinks the window.
 const QUEUE: Duration = Duration::from_millis(20);
 
-/// A longer delay shows a queue, on a short path. Many buffers hold less than the permitted one.
+/// The smallest rise in RTT that counts as evidence of a queue. It is far below [`QUEUE`], because
+/// many buffers overflow before they add that much delay.
 const SHORT_QUEUE: Duration = Duration::from_millis(1);
 
-/// The fragments that are due within this time may leave together, because timers are not exact.
+/// Pacing may send a fragment this much too early, because timers are not exact.
 const BURST: Duration = Duration::from_millis(5);
 
-/// Below this round trip, the wait for an ack costs less than more and shorter transfers would.
+/// The minimum RTT for pipelining. Below it, waiting for an ack costs less than sending more and
+/// smaller transfers.
 const DISTANT: Duration = Duration::from_millis(4);
 
-/// After this time without an ack, the path may have changed.
+/// After this time without an RTT sample, the path may have changed, so slow start begins again.
 const IDLE: Duration = Duration::from_millis(500);
 
-/// The fragments that leave singly after a first lost batch, and the further ones for each
-/// millisecond of a round trip. Their system calls take less time than another such loss.
+/// After a first lost GSO batch, the next `SINGLY × (1 + RTT in ms)` new fragments are sent without
+/// batching. The extra system calls take less time than recovering from another lost batch.
 const SINGLY: u32 = 256;
 
-/// What a sender knows of the way to a receiver: the length of datagrams, the time for a round
-/// trip, and how many bytes may be in flight.
+/// What a sender knows about the network path to one receiver: the datagram size, the RTT and the
+/// congestion window. It is kept from one transfer to the next.
 #[derive(Clone, Debug)]
 pub(super) struct Path {
-    /// The length of datagrams that is known to arrive.
+    /// The datagram size in use, in bytes.
     pub(super) datagram: usize,
-    /// The length that every network carries.
+    /// The default datagram size, which practically every network carries.
     pub(super) safe: usize,
-    /// The length that even a network with a smaller limit carries.
+    /// The datagram size of last resort, for a network that drops even the `safe` size.
     pub(super) least: usize,
-    /// The length that the sender would like to use.
+    /// The largest datagram size that the sender tries.
     pub(super) longest: usize,
-    /// Whether it carries answers over a link that the messages to other nodes need, too.
+    /// Whether the receiver is a client on another machine; see [`ANSWER_WINDOW`].
     pub(super) is_to_remote_client: bool,
-    /// Whether the socket is set to send batches, and their pauses, in new fragments.
+    /// Whether GSO is enabled for the socket.
     pub(super) has_offload: bool,
+    /// Suspends GSO after a lost batch. Each new fragment is one step.
     pub(super) batches: Backoff,
     round_trip: RoundTrip,
-    /// The time of a round trip without a queue, and the latest times.
+    /// The minimum RTT, which estimates the RTT without any queueing.
     shortest: Duration,
+    /// The last three RTT samples, oldest first.
     recent: [Duration; 3],
-    /// When the latest time was measured. `None` if the next one replaces all earlier ones.
+    /// When the latest sample was taken. If `None`, the next sample replaces all RTT estimates.
     measured: Option<Time>,
-    /// The bytes in flight that the delay permits, the loss, and the buffer of the receiver.
+    /// The delay-based limit on the bytes in flight.
     window: usize,
+    /// The loss-based limit on the bytes in flight. The smaller of the two limits applies.
     limit: usize,
+    /// The upper bound of `limit`, derived from the receiver's socket buffer.
     max_limit: usize,
-    /// The bytes in flight of the transfers before the current one.
+    /// The bytes that released transfers still have in flight. They count against the window.
     pub(super) earlier_bytes: usize,
-    /// When the next fragment is due.
+    /// When the next fragment would be sent if pacing were exact.
     paced: Time,
-    /// Whether the window doubles with each round: until fragments are late.
+    /// True in slow start: the window doubles every RTT until the queueing delay exceeds [`QUEUE`].
     doubling: bool,
 }
 
-/// What happened to the fragments of one round: from one ack to the ack for the last fragment
-/// that was sent until then.
+/// Counts the fragments that arrived or were lost during about one RTT. A round ends when an ack
+/// covers a datagram that was sent after the round began.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Round {
-    /// The number of the last fragment of the round.
+    /// The round ends when this sequence number, or a higher one, is acked.
     pub(super) end: u32,
     pub(super) arrived: usize,
     pub(super) lost: usize,
@@ -116,7 +127,7 @@ impl Path {
         Path {
             datagram: safe.min(longest),
             safe,
-            // The difference is the envelope of an authenticated datagram.
+            // `SAFE_DATAGRAM - safe` is the overhead of authentication, or 0 without keys.
             least: MIN_DATAGRAM - (SAFE_DATAGRAM - safe),
             longest,
             is_to_remote_client: false,
@@ -135,27 +146,27 @@ impl Path {
         }
     }
 
-    /// Limits the window to a part of the receive buffer. A short datagram takes twice its length
-    /// there, and other senders use it, too.
+    /// Limits the window to a quarter of the receiver's socket buffer. A small datagram occupies
+    /// twice its size there, and other senders share the buffer.
     pub(super) fn set_receive_buffer(&mut self, bytes: usize) {
         self.max_limit = (bytes / 4).clamp(MIN_LIMIT, MAX_LIMIT);
         self.limit = self.limit.min(self.max_limit);
     }
 
-    /// Begins slowly again if the path was idle.
+    /// Returns to slow start if the path has been idle.
     pub(super) fn resume(&mut self, now: Time) {
         if self.measured.take_if(|at| now.since(*at) > IDLE).is_some() {
             self.start_slowly();
         }
     }
 
-    /// Returns to the window of a path of unknown speed.
+    /// Begins slow start, with the initial window.
     pub(super) fn start_slowly(&mut self) {
         self.window = FIRST_WINDOW + (FIRST_RATE * self.shortest.as_secs_f64()) as usize;
         self.doubling = true;
     }
 
-    /// The number of bytes that may be in flight.
+    /// The effective window: the number of bytes that may be in flight.
     pub(super) fn bytes(&self) -> usize {
         let bytes = self.window.min(self.limit);
         if self.is_to_remote_client {
@@ -166,31 +177,32 @@ impl Path {
         }
     }
 
-    /// The same in fragments of this length.
+    /// The effective window, counted in fragments of `fragment` bytes.
     pub(super) fn window(&self, fragment: usize) -> usize {
         (self.bytes() / fragment).max(MIN_FRAGMENTS)
     }
 
+    /// Whether the RTT is high enough for pipelining to pay off.
     pub(super) fn is_distant(&self) -> bool {
         self.shortest >= DISTANT
     }
 
-    /// The number of bytes that the pace lets leave together.
+    /// The number of bytes that pacing allows in one burst.
     pub(super) fn burst(&self) -> usize {
         (self.bytes() as f64 * BURST.div_duration_f64(self.shortest.max(BURST))) as usize
     }
 
-    /// From when on the next fragment may leave.
+    /// The earliest time at which pacing allows the next fragment.
     pub(super) fn next_departure(&self) -> Time {
         Time::ZERO + self.paced.since(Time::ZERO + BURST)
     }
 
-    /// Records that a fragment of this length leaves.
+    /// Advances the pacing schedule after sending a fragment of this size.
     pub(super) fn depart(&mut self, now: Time, fragment: usize) {
         self.paced = self.paced.max(now) + self.shortest / self.window(fragment) as u32;
     }
 
-    /// Records the time of a round trip.
+    /// Records an RTT sample.
     pub(super) fn measured(&mut self, now: Time, time: Duration) {
         if self.measured.replace(now).is_none() {
             (self.round_trip.mean, self.round_trip.deviation) = (time, time / 2);
@@ -202,27 +214,30 @@ impl Path {
         self.recent = [self.recent[1], self.recent[2], time];
     }
 
-    /// The time without an ack after which fragments are sent again.
+    /// The retransmission timeout, before any exponential backoff.
     pub(super) fn timeout(&self) -> Duration {
         let RoundTrip { mean, deviation } = self.round_trip;
         let least = self.measured.map_or(FIRST_TIMEOUT, |_| MIN_TIMEOUT);
         (mean * 2 + deviation * 4).clamp(least, self.longest_timeout())
     }
 
-    /// The limit of that time, also after it has doubled.
+    /// The upper bound of the retransmission timeout, which also applies to its backoff.
     pub(super) fn longest_timeout(&self) -> Duration {
         MAX_TIMEOUT.max(self.shortest * 2)
     }
 
-    /// Adapts the window to the latest round trip, of a fragment that left as the last of
-    /// `in_flight`. The path has carried those in that time, which shows how many it carries in a
-    /// round trip with the permitted queue. So the window grows only as far as it is used.
+    /// Adapts the delay-based window to the latest RTT sample. `in_flight` is the number of
+    /// fragments that were in flight when the sampled one was sent, including itself.
+    ///
+    /// The path delivered those bytes within the sampled RTT, which gives its throughput. The
+    /// target window is `throughput × (minimum RTT + QUEUE)`. It is based on what was really in
+    /// flight, so a window that the sender does not use does not keep growing.
     pub(super) fn adapt_to_delay(&mut self, in_flight: usize, fragment: usize) {
         let (permitted, bytes) = (self.shortest + QUEUE, in_flight * fragment);
-        // The further fragment lets senders that share a link approach equal shares.
+        // The extra fragment makes senders that share a link converge to equal shares.
         let fitting = |time| (bytes as f64 * permitted.div_duration_f64(time)) as usize + fragment;
         let [first, second, latest] = self.recent;
-        // A single late ack shows a busy machine, not a queue.
+        // Shrink only after three slow samples. A single one usually means a busy machine.
         let time = latest.min(first).min(second);
         if latest <= permitted {
             let grown = if self.doubling {
@@ -234,29 +249,32 @@ impl Path {
         } else if time > permitted {
             self.doubling = false;
             if in_flight <= MIN_FRAGMENTS && self.window(fragment) == MIN_FRAGMENTS {
-                // The delay is not that of this sender's fragments: the route may have changed.
+                // So few fragments cannot have caused the delay. The route may have changed, so let
+                // the minimum RTT drift up.
                 self.shortest += time.saturating_sub(self.shortest) / 8;
             }
             self.window = self.window.min(fitting(time));
         }
     }
 
-    /// Whether the latest fragments have waited in a queue.
+    /// Whether each of the last three RTT samples shows some queueing delay.
     pub(super) fn has_queue(&self) -> bool {
         let queued = self.shortest + SHORT_QUEUE.max(self.shortest / 8);
         self.recent.iter().all(|time| *time > queued)
     }
 
-    /// Adapts the limit after a round. Random loss does not reduce it, only the loss of a
-    /// considerable part, or loss while fragments wait in a queue: then a buffer was full, and what
-    /// has arrived shows its size.
+    /// Adapts the loss-based limit at the end of a round.
+    ///
+    /// Random loss should not slow the sender down. So the limit only shrinks if a buffer seems to
+    /// have overflowed: at least four fragments were lost, and either the RTT shows a queue or the
+    /// loss exceeds 20 %. The bytes that did arrive then show how much the path holds.
     pub(super) fn adapt_to_loss(&mut self, round: &Round, fragment: usize) {
         let has_queue = self.has_queue();
         let is_full = has_queue || round.lost * 5 > round.arrived + round.lost;
         let limit = if round.lost >= 4 && is_full {
             self.bytes().min(round.arrived * fragment) / 8 * 7
         } else if has_queue {
-            // The link is in full use, so more would only fill the buffer again.
+            // The link is saturated, so growing faster would only overflow the buffer again.
             self.limit + fragment / 4
         } else {
             self.limit + self.limit / 16
@@ -264,18 +282,19 @@ impl Path {
         self.limit = limit.clamp(MIN_LIMIT, self.max_limit);
     }
 
-    /// Whether new fragments may leave in batches.
+    /// Whether new fragments may be sent in GSO batches.
     pub(super) fn takes_batches(&self) -> bool {
         self.has_offload && self.datagram <= LONGEST_JOINED && !self.batches.is_paused()
     }
 
-    /// Some drivers, firewalls and short queues drop batches, but carry single datagrams.
+    /// Suspends GSO. Some drivers, firewalls and small queues silently drop batches, although they
+    /// deliver single datagrams.
     pub(super) fn on_lost_batch(&mut self) {
         let millis = self.shortest.min(MAX_TIMEOUT).as_millis() as u32;
         self.batches.fail(SINGLY * (1 + millis));
     }
 
-    /// Returns to datagrams that every network carries.
+    /// Returns to the default datagram size.
     pub(super) fn shorten(&mut self) {
         self.datagram = self.safe.min(self.longest);
     }

@@ -1,9 +1,14 @@
-//! The transfers that are still in flight although a later one has begun.
+//! Tracks the *released* transfers: those that were not yet acked when the next transfer began. The
+//! [parent module](super) explains why transfers are pipelined.
 //!
-//! A receiver drops an incomplete transfer when a later one begins, so these are never repeated.
-//! They only occupy the window, and their acks measure the path. The sender's caller repairs a
-//! loss, which takes longer than a repeated fragment. So transfers then stop overlapping for a
-//! while.
+//! A receiver drops an incomplete transfer when a later one begins, so retransmitting a released
+//! fragment would be useless. Released transfers still need tracking, because their bytes count
+//! against the congestion window, and their acks provide samples of the round-trip time (RTT).
+//!
+//! If a released transfer is lost, Raft sends its entries again. That takes longer than
+//! retransmitting a fragment, so pipelining is then paused for a number of *rounds*. A round ends
+//! when a transfer that began during the round has arrived without loss. While transfers overlap,
+//! that takes about one RTT. During a pause, each loss-free transfer is one round.
 
 use std::collections::VecDeque;
 
@@ -15,36 +20,44 @@ use super::retransmission::OutgoingMessage;
 use crate::codec::Ack;
 use crate::joined::Joined;
 
-/// The transfers that leave one at a time after a first loss.
+/// The initial length of a pause, in rounds.
 const FIRST_PAUSE: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
+    /// The released transfers that are not yet fully acked, oldest first.
     earlier: VecDeque<OutgoingMessage>,
-    /// Its steps are rounds without a loss. One lasts until this transfer or a later one has arrived.
+    /// Pauses pipelining after a loss. Each round is one step.
     backoff: Backoff,
+    /// The current round ends when a transfer with at least this ID arrives. 0 in the first round.
     round_end: u64,
 }
 
 impl Pipeline {
-    /// It begins after the first round. Until then, one late handshake makes a path seem distant.
+    /// True until the first transfer has arrived without loss, and during the backoff after a loss.
+    /// At first, the only RTT sample is the handshake's, and one delayed reply would be enough to
+    /// turn pipelining on for a path with a low RTT.
     pub(super) fn is_paused(&self) -> bool {
         self.round_end == 0 || self.backoff.is_paused()
     }
 
-    /// When the latest ack arrived, if a transfer is in flight.
+    /// The time of the latest ack, or `None` if no released transfer is in flight.
     pub(super) fn last_ack(&self) -> Option<Time> {
         self.earlier.iter().map(|message| message.last_ack).max()
     }
 
-    /// Adds a transfer whose last fragment has left.
+    /// Adds a transfer whose fragments have all been sent. Its content is no longer needed.
     pub(super) fn push(&mut self, mut message: OutgoingMessage, path: &mut Path) {
         message.content = Joined::default();
         path.earlier_bytes += message.bytes_in_flight();
         self.earlier.push_back(message);
     }
 
-    /// Handles the ack of any transfer up to the `newest`. Returns whether it is for one of these.
+    /// Handles an ack for any transfer, including the current one, whose ID is `newest`. Returns
+    /// whether the ack belongs to a released transfer.
+    ///
+    /// The receiver has moved on from all transfers before the acked one. Any of them that is not
+    /// fully acked therefore counts as lost, and pauses pipelining.
     pub(super) fn on_ack(
         &mut self,
         now: Time,
@@ -74,6 +87,7 @@ impl Pipeline {
         is_complete.is_some()
     }
 
+    /// Counts a loss-free round. Only a transfer after `newest` can end the next round.
     pub(super) fn end_round(&mut self, newest: u64) {
         self.round_end = newest + 1;
         self.backoff.step();
@@ -83,6 +97,7 @@ impl Pipeline {
         self.backoff.fail(FIRST_PAUSE);
     }
 
+    /// Forgets all released transfers, and frees their share of the window.
     pub(super) fn clear(&mut self, path: &mut Path) {
         self.earlier.clear();
         path.earlier_bytes = 0;

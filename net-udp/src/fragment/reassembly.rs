@@ -1,6 +1,8 @@
-//! The receiver's side of transfers. It stores what has arrived, and reserves nothing for what is
-//! announced. The sum is limited. The last part of it is kept for the transfer that began first, so
-//! that not all of them wait for memory.
+//! The receiving side of transfers: reassembles fragments and produces acks.
+//!
+//! Memory is allocated as fragments arrive, never up front for the total size that a fragment
+//! announces. All senders share one memory limit. If incomplete transfers used it up, none of them
+//! could finish, so the last [`MAX_CONTENT`] bytes are reserved for the oldest one.
 
 use std::cmp::Ordering;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -11,28 +13,28 @@ use biglock::{NodeId, Time};
 
 use crate::codec::{Ack, Fragment, Invalid, MAX_BITS, MAX_CONTENT, Part};
 
-/// The sender of a transfer: its id, or 0 for a client, and its address.
+/// The sender of a transfer: its node ID (0 for a client) and its address.
 pub(crate) type Source = (NodeId, SocketAddr);
 
 /// The maximum number of senders.
 const MAX_SOURCES: usize = 1024;
 
-/// The memory that a fragment takes besides its bytes until the ones before it arrive.
+/// The bookkeeping overhead that is charged for each out-of-order fragment, in bytes.
 const BESIDE: usize = 64;
 
 /// A transfer is forgotten after this time without a fragment.
 const IDLE: Duration = Duration::from_secs(5);
 
-/// The messages that arrive in fragments. Each sender has one at a time.
+/// Reassembles incoming transfers, one per sender at a time.
 #[derive(Debug)]
 pub(crate) struct Reassembler {
     from: BTreeMap<Source, Incoming>,
     /// The memory in use, and its limit, in bytes.
     held: usize,
     limit: usize,
-    /// The number of the next copy.
+    /// The most recently assigned [`Incoming::copy`].
     copy: u32,
-    /// The senders that get an ack.
+    /// The senders that are owed an ack.
     unacked: Vec<Source>,
 }
 
@@ -40,36 +42,39 @@ pub(crate) struct Reassembler {
 #[derive(Debug, Default)]
 struct Incoming {
     transfer: u64,
-    /// Identifies this value. Earlier ones are lower.
+    /// Identifies this attempt at reassembly; later attempts have higher numbers. If the number in
+    /// the acks changes, the sender knows that the receiver has lost the fragments acked so far.
     copy: u32,
     total: u32,
     size: u16,
+    /// The highest sequence number that has arrived.
     latest: u32,
-    /// The bytes before the first missing fragment, and the position of that fragment.
+    /// The bytes before the first missing fragment, and the index of that fragment.
     content: Vec<u8>,
     next: u32,
-    /// The fragments after it.
+    /// The fragments that arrived out of order, by index.
     later: BTreeMap<u32, Box<[u8]>>,
-    /// The number of bytes in both.
+    /// The number of bytes in `content` and `later` together.
     arrived: usize,
     /// When the latest fragment arrived.
     used: Time,
+    /// A complete transfer is remembered, so that a duplicate fragment is only acked again.
     complete: bool,
 }
 
-/// How far a transfer has come.
+/// The progress of an incomplete transfer.
 pub(crate) struct Incomplete<'a> {
     pub(crate) transfer: u64,
     /// The bytes before the first missing fragment.
     pub(crate) beginning: &'a [u8],
-    /// The number of bytes that have arrived, and that of all.
+    /// The number of bytes that have arrived, out of `total`.
     pub(crate) arrived: usize,
     pub(crate) total: usize,
 }
 
 impl Reassembler {
-    /// Uses up to `limit` bytes, or twice the longest message if that is more. `random`
-    /// distinguishes the copies from those before a restart.
+    /// Uses up to `limit` bytes, or twice the maximum message size if that is more. `random` seeds
+    /// [`Incoming::copy`], so that senders notice a restart of this process.
     pub(crate) fn new(limit: usize, random: u32) -> Reassembler {
         Reassembler {
             from: BTreeMap::new(),
@@ -80,8 +85,8 @@ impl Reassembler {
         }
     }
 
-    /// Stores a fragment. Returns the whole content when the last one has arrived. If the memory is
-    /// full, the fragment counts as lost.
+    /// Stores a fragment, and returns the whole content if that completes the transfer. At the
+    /// memory limit, the fragment is dropped without an ack, so the sender will retransmit it.
     ///
     /// # Errors
     /// If the fragment contradicts the earlier ones of its transfer.
@@ -146,7 +151,8 @@ impl Reassembler {
         Some(std::mem::take(&mut arrival.content))
     }
 
-    /// Whether the memory that a fragment adds leaves enough to complete the first transfer.
+    /// Whether the fragment can be stored while leaving enough memory to finish the oldest
+    /// transfer.
     fn has_room(&self, from: Source, fragment: &Fragment<&[u8]>) -> bool {
         let Some(arrival) = self.from.get(&from).filter(|arrival| !arrival.complete) else {
             return true;
@@ -166,7 +172,8 @@ impl Reassembler {
             || rest + apart <= free && self.first() == Some(from)
     }
 
-    /// Begins a transfer, in place of an earlier one of the same sender.
+    /// Begins a transfer, which replaces the sender's previous one even if that is incomplete.
+    /// Returns `None` if there are too many senders and none can be evicted.
     fn begin(&mut self, now: Time, from: Source, fragment: &Fragment<&[u8]>) -> Option<()> {
         self.forget(from);
         if self.from.len() >= MAX_SOURCES {
@@ -191,7 +198,7 @@ impl Reassembler {
         Some(())
     }
 
-    /// The incomplete transfer that began first.
+    /// The sender of the oldest incomplete transfer.
     fn first(&self) -> Option<Source> {
         let incomplete = self.from.iter().filter(|(_, arrival)| !arrival.complete);
         let first = incomplete.min_by_key(|(_, arrival)| arrival.copy);
@@ -236,7 +243,7 @@ impl Reassembler {
         }
     }
 
-    /// The acks for the fragments since the last call. `send` gets each.
+    /// Calls `send` with one ack for each sender that is owed one.
     pub(crate) fn send_acks(&mut self, mut send: impl FnMut(Source, &Part<'_>)) {
         for source in self.unacked.drain(..) {
             let Some(arrival) = self.from.get(&source) else {
@@ -260,8 +267,8 @@ impl Reassembler {
 }
 
 impl Incoming {
-    /// The capacity of the content with the next fragment, and the stored ones that follow it: at
-    /// most twice of what has arrived, and not more than the whole.
+    /// The capacity that `content` needs for the fragment `next` and the stored fragments directly
+    /// after it. The capacity grows by doubling, but never beyond the size of the transfer.
     fn capacity_for(&self, next: &Fragment<&[u8]>) -> usize {
         let following = self.later.iter().zip(self.next + 1..);
         let following =
@@ -283,7 +290,7 @@ impl Incoming {
         self.next += 1;
     }
 
-    /// One bit for each fragment from `next` on.
+    /// The bitmap for an ack: one bit per fragment, starting at `next`, set if it has arrived.
     fn bits(&self) -> Vec<u8> {
         let mut bits = Vec::new();
         for index in self.later.keys() {
@@ -291,7 +298,7 @@ impl Incoming {
             if at / 8 >= MAX_BITS {
                 break;
             }
-            // The positions ascend, so this removes nothing.
+            // The indexes ascend, so this never truncates.
             bits.resize(at / 8 + 1, 0);
             bits[at / 8] |= 1 << (at % 8);
         }

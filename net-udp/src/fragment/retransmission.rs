@@ -1,5 +1,8 @@
-//! The fragments of one message: which are in flight, which have arrived, and which are lost and
-//! must be sent again. Those never leave in a batch, which may have been the cause.
+//! Loss detection and retransmission for the fragments of one transfer.
+//!
+//! A fragment is retransmitted when acks show that later ones have overtaken it, or after a
+//! timeout. It is always retransmitted as a plain datagram, never in a GSO batch, so that transfers
+//! also complete on networks that silently drop batches.
 
 use std::collections::VecDeque;
 
@@ -10,63 +13,70 @@ use super::sender::Packet;
 use crate::codec::{Ack, BESIDE_FRAGMENT, Fragment};
 use crate::joined::Joined;
 
-/// A fragment is lost if one that was sent this much later has arrived. Networks rarely reorder
-/// more.
+/// A missing fragment counts as lost once a sequence number at least this much higher is acked.
+/// Networks rarely reorder datagrams that far.
 const REORDERED: u32 = 3;
 
-/// The number of fragments that a timeout repeats.
+/// The number of fragments that are retransmitted after a timeout. They are called *probes*.
 const PROBES: usize = 2;
 
-/// One message that is being sent.
+/// The sender's state for one transfer.
 #[derive(Debug, Default)]
 pub(super) struct OutgoingMessage {
     pub(super) id: u64,
     pub(super) content: Joined,
-    /// The length of a fragment.
+    /// The size of every fragment except the last, in bytes.
     size: usize,
-    /// Whether each fragment has arrived. The ones before `first` have.
+    /// Whether each fragment has been acked, by index. All fragments before `first` have.
     arrived: Vec<bool>,
     first: usize,
-    /// How many have not arrived.
+    /// The number of fragments that are not yet acked.
     missing: usize,
-    /// The first fragment that was never sent.
+    /// The index of the first fragment that has never been sent.
     unsent: usize,
+    /// The indexes of the fragments that await retransmission.
     lost: VecDeque<usize>,
-    /// What was sent, in this order, and is neither acknowledged nor lost.
+    /// The transmissions in sending order, starting at the oldest that is neither acked nor lost.
     in_flight: VecDeque<Flight>,
-    /// The number of the latest datagram, and the highest one that arrived.
+    /// The sequence number of the last datagram sent.
     number: u32,
+    /// The highest sequence number that has been acked.
     latest: u32,
+    /// The receiver's current attempt at reassembly ([`Ack::copy`]). `None` until the first ack.
     copy: Option<u32>,
     round: Round,
-    /// When fragments are sent again unless an ack arrives.
+    /// When the retransmission timeout expires.
     pub(super) timer: Time,
-    /// The number of timeouts in sequence, and the fragments to repeat because of the latest one,
-    /// whatever the window is.
+    /// The number of consecutive timeouts.
     pub(super) timeouts: u32,
+    /// The number of probes still to send. They ignore the window and the pacing.
     urgent: usize,
-    /// The number of the last datagram before a timeout that has repeated the fragments of a batch.
+    /// Set when a timeout retransmits fragments that were sent with GSO: the last sequence number
+    /// before the probes. The next ack uses it to tell a lost batch from a slow receiver.
     before_probes: Option<u32>,
-    /// The latest batch that was lost.
+    /// The most recent lost batch; see [`Flight::batch`].
     lost_batch: Option<Time>,
-    /// When the latest ack arrived, or the message began.
+    /// When the latest ack arrived, or else when the transfer began.
     pub(super) last_ack: Time,
 }
 
+/// One transmission of a fragment.
 #[derive(Clone, Copy, Debug)]
 struct Flight {
     number: u32,
     index: usize,
     at: Time,
-    /// The number of fragments in flight when it left, itself included.
+    /// The number of fragments in flight when this one was sent, including itself.
     position: usize,
-    /// Whether a timeout has repeated it. Its ack still shows the time of a round trip.
+    /// Whether a timeout has retransmitted the fragment. A late ack for this transmission is still
+    /// a valid RTT sample, because the retransmission has its own sequence number.
     is_repeated: bool,
+    /// Whether the fragment was allowed into a GSO batch.
     may_join: bool,
 }
 
 impl Flight {
-    /// Its batch, which the time identifies.
+    /// Identifies the GSO batch by its send time. `None` if batching was not allowed.
     fn batch(&self) -> Option<Time> {
         self.may_join.then_some(self.at)
     }
@@ -78,7 +88,7 @@ impl OutgoingMessage {
         let count = content.len().div_ceil(size);
         OutgoingMessage {
             id,
-            // A message in one fragment may be shorter than the shortest fragment.
+            // The wire format allows a very small `size` only if it equals the total size.
             size: size.min(content.len()),
             content,
             arrived: vec![false; count],
@@ -89,17 +99,17 @@ impl OutgoingMessage {
         }
     }
 
-    /// The number of the transfer, and the position of its first fragment without an ack.
+    /// The ID of the transfer, and the index of its first unacked fragment.
     pub(super) fn first_missing(&self) -> (u64, u32) {
         (self.id, self.first as u32)
     }
 
-    /// Whether at most an eighth of it has left.
+    /// Whether at most an eighth of the fragments have been sent.
     pub(super) fn has_hardly_begun(&self) -> bool {
         self.unsent * 8 <= self.arrived.len()
     }
 
-    /// When the next fragment leaves unless an ack arrives.
+    /// When the next fragment must be sent if no ack arrives first.
     pub(super) fn due(&self, path: &Path) -> Time {
         let has_more = !self.lost.is_empty() || self.unsent < self.arrived.len();
         if has_more && self.has_room(path) {
@@ -109,7 +119,7 @@ impl OutgoingMessage {
         }
     }
 
-    /// Whether each fragment has left exactly once.
+    /// Whether every fragment has been sent exactly once.
     pub(super) fn has_left_without_loss(&self) -> bool {
         let count = self.arrived.len();
         (self.unsent, self.number as usize) == (count, count)
@@ -123,16 +133,17 @@ impl OutgoingMessage {
         (self.number - self.latest) as usize * self.size
     }
 
-    /// What is in flight on the whole path, in fragments of this message.
+    /// All data in flight on the path, including released transfers, in fragments of this size.
     fn unanswered(&self, path: &Path) -> usize {
         (self.bytes_in_flight() + path.earlier_bytes) / self.size
     }
 
+    /// Whether the congestion window allows another fragment.
     pub(super) fn has_room(&self, path: &Path) -> bool {
         self.unanswered(path) < path.window(self.size)
     }
 
-    /// The next fragment that the window and the pace permit: a lost one, or else a new one.
+    /// The next fragment to send, if the window and the pacing allow one. Lost fragments go first.
     pub(super) fn next_fragment(&mut self, now: Time, path: &mut Path) -> Option<Packet> {
         if self.urgent == 0 && !(self.has_room(path) && path.next_departure() <= now) {
             return None;
@@ -177,7 +188,8 @@ impl OutgoingMessage {
         Some(Packet::Fragment { fragment, may_join })
     }
 
-    /// The receiver has a new copy, without the fragments that arrived before.
+    /// Records the receiver's attempt at reassembly. If it replaces an earlier attempt, the
+    /// receiver has lost its fragments, for example in a restart, and all must be sent again.
     fn begin_copy(&mut self, copy: u32) {
         if self.copy.replace(copy).is_some() {
             self.arrived.fill(false);
@@ -201,7 +213,8 @@ impl OutgoingMessage {
         if self.copy == Some(ack.copy) {
             let missing = self.missing;
             self.mark_arrived(ack);
-            // A receiver that was only late confirms an earlier datagram, or more than the probes.
+            // If nothing but the probes got through, the network has dropped the batch. A receiver
+            // that was merely slow would ack an earlier datagram, or more than the probes.
             let answers_probe = self.before_probes.take().is_some_and(|it| it < ack.latest);
             if answers_probe && missing - self.missing <= PROBES {
                 path.on_lost_batch();
@@ -213,7 +226,8 @@ impl OutgoingMessage {
         self.missing == 0
     }
 
-    /// The same after a later transfer has begun, so that nothing can be repeated.
+    /// Like `on_ack`, for a released transfer. It skips loss detection, because such a transfer is
+    /// never retransmitted.
     pub(super) fn on_late_ack(&mut self, now: Time, ack: &Ack<&[u8]>, path: &mut Path) -> bool {
         if ack.latest <= self.number {
             self.last_ack = now;
@@ -237,7 +251,8 @@ impl OutgoingMessage {
         self.first = self.first.max(next);
     }
 
-    /// Measures the round trip and restarts the timer, if a later datagram has arrived than before.
+    /// If `latest` is the highest sequence number acked so far, takes an RTT sample and restarts
+    /// the retransmission timer.
     fn measure(&mut self, now: Time, latest: u32, path: &mut Path) {
         if latest > self.latest {
             self.latest = latest;
@@ -251,7 +266,8 @@ impl OutgoingMessage {
         }
     }
 
-    /// Queues the fragments for retransmission that later ones have overtaken.
+    /// Queues each fragment for retransmission that later ones have overtaken; see [`REORDERED`].
+    /// If two adjacent fragments of one GSO batch are missing, the batch counts as lost.
     fn detect_losses(&mut self, path: &mut Path) {
         while let Some(&flight) = self.in_flight.front() {
             if !self.arrived[flight.index] {
@@ -264,7 +280,7 @@ impl OutgoingMessage {
                     path.on_lost_batch();
                 }
                 if !flight.is_repeated {
-                    // Without a queue, a lost batch does not show that the window is too large.
+                    // A lost batch only counts as congestion if the RTT also shows a queue.
                     let is_of_lost_batch = flight.may_join && flight.batch() == self.lost_batch;
                     self.round.lost += usize::from(!is_of_lost_batch || path.has_queue());
                     self.lost.push_back(flight.index);
@@ -281,8 +297,8 @@ impl OutgoingMessage {
         }
     }
 
-    /// Queues the first two fragments in flight for retransmission, and doubles the timeout. The
-    /// ack for them shows which others are missing.
+    /// Queues the two oldest unacked fragments as probes, and doubles the timeout. The ack for the
+    /// probes will show which other fragments are missing.
     pub(super) fn on_timeout(&mut self, now: Time, path: &Path) {
         self.timeouts += 1;
         let doubled = path.timeout() * (1 << self.timeouts.min(8));

@@ -1,5 +1,9 @@
-//! The sender's side of transfers. Handshakes show that the receiver supports fragments, and which
-//! length of datagrams arrives. If long ones cease to arrive, the sender returns to shorter ones.
+//! The sending side of transfers: the handshake, the datagram size and the current transfer.
+//!
+//! Handshakes double as path MTU discovery, because each is padded to the size that it tests. The
+//! first has 1,200 bytes, and its reply proves that the receiver supports fragments. If larger
+//! datagrams are allowed, a second handshake tests the largest size. If a transfer later times out
+//! repeatedly, the sender restarts it with smaller datagrams.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,30 +18,30 @@ use super::retransmission::OutgoingMessage;
 use crate::codec::{Ack, Fragment, Part, STATUS_DATAGRAM};
 use crate::joined::Joined;
 
-/// After this many timeouts in sequence, long datagrams may no longer arrive.
+/// After this many consecutive timeouts, a sender of larger datagrams falls back to [`Path::safe`].
 const TIMEOUTS_UNTIL_SHORTER: u32 = 4;
 
-/// After this many, even those of [`SAFE_DATAGRAM`](crate::codec::SAFE_DATAGRAM) may not.
+/// After this many consecutive timeouts at the safe size, the sender falls back to [`Path::least`].
 const TIMEOUTS_UNTIL_LEAST: u32 = 6;
 
-/// The time until a handshake is repeated. Doubles each time,
+/// The initial interval between retransmissions of a handshake. It doubles each time.
 const FIRST_HANDSHAKE: Duration = Duration::from_millis(20);
-/// up to this limit.
+/// The maximum of that interval.
 const LAST_HANDSHAKE: Duration = Duration::from_millis(160);
 
-/// A message may be given up after this many of the longest timeouts without an ack: two seconds,
-/// or four round trips if they take longer.
+/// A transfer may be abandoned after this many maximum retransmission timeouts without an ack. That
+/// makes two seconds, or four round-trip times (RTTs) if that is longer.
 const TIMEOUTS_UNTIL_GIVEN_UP: u32 = 2;
 
-/// A reply to an older handshake is ignored.
+/// A handshake reply that takes longer than this is ignored.
 const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(10);
 
-/// The time after which a sender tries longer datagrams again.
+/// The time after which a sender that has fallen back tests larger datagrams again.
 const TRY_LONGER: Duration = Duration::from_secs(30);
 
 /// Creates the senders of one socket.
 pub(crate) struct SenderFactory {
-    /// The longest datagram to another machine, and the length that every network carries.
+    /// The largest datagram size to another machine, and the default size ([`Path::safe`]).
     pub(crate) max_datagram: usize,
     pub(crate) safe_datagram: usize,
     pub(crate) has_offload: bool,
@@ -56,8 +60,9 @@ impl SenderFactory {
         sender
     }
 
-    /// On loopback, a late ack shows a busy client. Elsewhere it may show a link that is too slow
-    /// for long datagrams, which would delay heartbeats.
+    /// A sender of replies to a client. On loopback, a late ack only means that the client was
+    /// busy, so the sender returns to large datagrams. Elsewhere, it may mean that the link is too
+    /// slow for large datagrams, which would then delay heartbeats.
     pub(crate) fn for_client(&mut self, address: SocketAddr) -> FragmentSender {
         if !address.ip().is_loopback() {
             return self.to(address).for_remote_client();
@@ -69,41 +74,46 @@ impl SenderFactory {
     }
 }
 
-/// Sends messages to one receiver, one after the other.
+/// Sends fragmented messages to one receiver. Only the newest transfer is retransmitted.
 #[derive(Debug)]
 pub struct FragmentSender {
     path: Path,
-    /// The number of the next message.
+    /// The ID of the newest transfer. The upper 32 bits are random, and the lower 32 count up.
     next: u64,
     contact: Contact,
-    /// The length of the handshake to send now.
+    /// The size of the handshake that `poll` sends next, if one is due.
     handshake: Option<usize>,
-    /// Whether the next handshake without an answer is a short one.
+    /// Whether the latest handshake attempt uses the smallest datagram size.
     short_next: bool,
-    /// Whether a handshake is permitted, if each needs that until the receiver has answered one.
+    /// `None` if handshakes need no permit. Otherwise, whether an unused permit is available; see
+    /// [`permit_handshake`](FragmentSender::permit_handshake).
     permit: Option<bool>,
+    /// The current transfer.
     message: Option<OutgoingMessage>,
     pipeline: Pipeline,
-    /// Each length of datagrams that this message has given up, with the fragment that was missed.
+    /// Each datagram size that the current message has fallen back from, with the transfer ID and
+    /// index of the fragment that was missing. A late ack for that fragment proves the size works.
     suspects: Vec<(usize, (u64, u32))>,
-    /// A length that has arrived after all: the receiver was only late. The next message uses it.
+    /// A datagram size that a late reply has proven to work. The next message uses it.
     proven: Option<usize>,
-    /// Whether such a proof counts, and whether the current message has begun again for one.
+    /// Whether late replies count as such proof. True only for clients on loopback.
     forgives_lateness: bool,
+    /// Whether the current message has already restarted with a proven size.
     has_restarted: bool,
 }
 
-/// Whether the receiver supports fragments.
+/// The state of the handshake with the receiver.
 #[derive(Debug)]
 enum Contact {
     Unknown,
     Handshake {
-        /// When to repeat the handshake, or to continue without a reply to the longer one.
+        /// When to retransmit the first handshake or, once that is `answered`, when to stop waiting
+        /// for the reply to the larger one.
         until: Time,
         pause: Duration,
         answered: bool,
     },
-    /// It does, and the length of datagrams was determined at this time.
+    /// The receiver supports fragments, and the datagram size was chosen at this time.
     Known(Time),
 }
 
@@ -117,7 +127,7 @@ pub enum Packet {
     Fragment {
         /// Its position and its bytes.
         fragment: Fragment<Joined>,
-        /// Whether it may leave in a batch.
+        /// Whether it may be sent in a GSO batch.
         may_join: bool,
     },
 }
@@ -127,7 +137,7 @@ impl Packet {
         matches!(self, Packet::Fragment { may_join: true, .. })
     }
 
-    /// The same for the encoder. It may copy the fragment, so call it without a lock.
+    /// Converts the packet for the encoder. This may copy the fragment, so call it without a lock.
     pub fn part(&mut self) -> Part<'_> {
         match self {
             &mut Packet::Handshake { number, length } => Part::Greeting { number, length },
@@ -144,8 +154,8 @@ impl Packet {
 }
 
 impl FragmentSender {
-    /// A sender whose datagrams have up to `longest` bytes. `random` distinguishes it from those
-    /// of other processes at the same address.
+    /// A sender that tries datagrams of up to `longest` bytes, and falls back to `safe` bytes.
+    /// `random` distinguishes its transfers from those of other processes at the same address.
     pub fn new(longest: usize, safe: usize, random: u32) -> FragmentSender {
         FragmentSender {
             path: Path::new(longest, safe),
@@ -163,7 +173,7 @@ impl FragmentSender {
         }
     }
 
-    /// The same with the smaller window for answers to another machine.
+    /// Caps the window, as is needed for replies to a client on another machine.
     pub fn for_remote_client(mut self) -> FragmentSender {
         self.path.is_to_remote_client = true;
         self
@@ -197,8 +207,10 @@ impl FragmentSender {
         self.start(now, content).last_ack = last_ack.unwrap_or(now);
     }
 
-    /// Whether a message of this length may be in flight together with others. That does not start
-    /// behind a queue: followers on a full link then take turns, so the first is complete sooner.
+    /// Whether a transfer of `length` bytes may be pipelined.
+    ///
+    /// Pipelining does not start while the RTT shows a queue. On a saturated link it is better for
+    /// the followers to take turns, because the first of them then has the entries sooner.
     pub(crate) fn may_overlap(&self, length: usize) -> bool {
         let would_start_behind_queue = self.path.earlier_bytes == 0 && self.path.has_queue();
         self.path.is_distant()
@@ -207,8 +219,9 @@ impl FragmentSender {
             && length <= self.path.bytes()
     }
 
-    /// From when on the next message could leave, if it need not wait for an ack. It does wait once
-    /// acks arrive, because the last one is near then.
+    /// The earliest time at which the current transfer can be released and the next one sent.
+    /// `None` if the next transfer must wait for the final ack. That includes the case where acks
+    /// have begun to arrive, because the final one will follow soon.
     pub(crate) fn free_from(&self) -> Option<Time> {
         let message = self.message.as_ref()?;
         let is_free = self.may_overlap(message.content.len())
@@ -218,14 +231,14 @@ impl FragmentSender {
         is_free.then(|| self.path.next_departure())
     }
 
-    /// Makes way for the next message. The current one stays in flight, but is not repeated.
+    /// Makes way for the next transfer. The current one stays in flight, but is not retransmitted.
     pub(crate) fn release(&mut self) {
         if let Some(message) = self.message.take() {
             self.pipeline.push(message, &mut self.path);
         }
     }
 
-    /// Lets the next messages leave one at a time, because a released one was lost.
+    /// Pauses pipelining, because the caller has found that a released transfer was lost.
     pub(crate) fn pause_pipeline(&mut self) {
         self.pipeline.pause();
     }
@@ -237,8 +250,8 @@ impl FragmentSender {
     }
 
     fn begin_handshake(&mut self, now: Time, pause: Duration) {
-        // Every release can decode a handshake of the first length. If there is no answer, the
-        // network may not carry it.
+        // Every release can decode a handshake of `STATUS_DATAGRAM` bytes. But the network may not
+        // carry that size, so at the maximum interval every other attempt uses the smallest size.
         self.short_next = pause == LAST_HANDSHAKE && !self.short_next;
         self.handshake = Some(if self.short_next {
             self.path.least
@@ -252,8 +265,9 @@ impl FragmentSender {
         };
     }
 
-    /// Permits one handshake to a receiver that has answered none. From now on, each needs this
-    /// call.
+    /// Permits one handshake. After the first call, every handshake needs such a permit until the
+    /// receiver has replied. A node grants one per client request, which limits what a request with
+    /// a forged source address can make it send.
     pub fn permit_handshake(&mut self) {
         self.permit = Some(true);
     }
@@ -281,18 +295,18 @@ impl FragmentSender {
         self.path.bytes()
     }
 
-    /// The number of bytes that may leave at once.
+    /// The number of bytes that pacing allows in one burst.
     pub(crate) fn burst(&self) -> usize {
         self.path.burst()
     }
 
-    /// From when on the receiver of the current message counts as gone, unless it sends an ack.
+    /// The time at which the receiver counts as unreachable, unless an ack arrives first.
     pub(crate) fn ack_deadline(&self) -> Option<Time> {
         let timeout = self.path.longest_timeout() * TIMEOUTS_UNTIL_GIVEN_UP;
         Some(self.message.as_ref()?.last_ack + timeout)
     }
 
-    /// Ends the current message, which is no longer needed.
+    /// Drops the current transfer and the released ones. The result of the handshake is kept.
     pub(crate) fn cancel(&mut self) {
         self.message = None;
         self.pipeline.clear(&mut self.path);
@@ -306,7 +320,7 @@ impl FragmentSender {
         self.contact = Contact::Unknown;
     }
 
-    /// Abandons the current message if its receiver counts as gone. Returns whether it does.
+    /// Abandons the current message if its ack deadline has passed, and returns true in that case.
     pub fn give_up(&mut self, now: Time) -> bool {
         let is_gone = self.ack_deadline().is_some_and(|end| end <= now);
         if is_gone {
@@ -315,7 +329,7 @@ impl FragmentSender {
         is_gone
     }
 
-    /// When to call [`poll`](FragmentSender::poll) again although nothing has arrived.
+    /// When to call [`poll`](FragmentSender::poll) again if nothing arrives first.
     pub fn due(&self) -> Option<Time> {
         if self.lacks_permit() {
             return self.ack_deadline();
@@ -340,7 +354,8 @@ impl FragmentSender {
             && until <= now
         {
             if answered && self.handshake.is_some() {
-                // The longer handshake has waited behind other receivers, so its time begins now.
+                // The larger handshake is still unsent, because the thread was serving other
+                // receivers. Start its timeout now.
                 let until = now + self.path.timeout();
                 self.contact = Contact::Handshake {
                     until,
@@ -365,7 +380,7 @@ impl FragmentSender {
         message.next_fragment(now, path)
     }
 
-    /// The length of datagrams is determined. Fragments have that length from now on.
+    /// Ends the handshake, and splits the current message again for the chosen datagram size.
     fn settle(&mut self, now: Time) {
         self.contact = Contact::Known(now);
         self.handshake = None;
@@ -399,12 +414,13 @@ impl FragmentSender {
             && self.pipeline.on_ack(now, ack, self.next, &mut self.path)
             && let Some(message) = &mut self.message
         {
-            // Its fragments are behind those that have just arrived.
+            // The current transfer travels behind the released one that was just acked, so it is
+            // not overdue. Restart its timers.
             (message.last_ack, message.timer) = (now, now + self.path.timeout());
         }
         let is_done = |message: &mut OutgoingMessage| message.on_ack(now, ack, &mut self.path);
         let arrived = self.message.take_if(is_done);
-        // A path that keeps losing fragments does not end a pause.
+        // Only loss-free transfers count, so pipelining stays paused on a lossy path.
         if arrived
             .as_ref()
             .is_some_and(|it| it.has_left_without_loss())
@@ -415,7 +431,7 @@ impl FragmentSender {
     }
 
     fn on_handshake_reply(&mut self, now: Time, number: u32, length: usize, buffer: usize) {
-        // Other handshakes may have been sent since this one.
+        // The number is the send time, so the RTT is right even if the handshake was retransmitted.
         let round_trip = handshake_number(now).wrapping_sub(number);
         let round_trip = Duration::from_micros(round_trip.into());
         let (until, answered) = match &mut self.contact {
@@ -423,7 +439,7 @@ impl FragmentSender {
             Contact::Handshake {
                 until, answered, ..
             } => (until, answered),
-            // The message was given up too early. The next one gets more time.
+            // The message was abandoned too early. This RTT sample gives the next one more time.
             Contact::Unknown => return self.path.measured(now, round_trip),
             Contact::Known(_) if length == self.path.longest => {
                 return self.on_late_arrival(now, length);
@@ -434,7 +450,8 @@ impl FragmentSender {
             *answered = true;
             self.path.measured(now, round_trip);
             self.path.start_slowly();
-            // The reply to a longer handshake follows soon, or not at all.
+            // The reply to the larger handshake will come soon or never, so wait for only one
+            // timeout.
             *until = now + self.path.timeout();
             if length == STATUS_DATAGRAM {
                 self.path.shorten();
@@ -453,8 +470,9 @@ impl FragmentSender {
         }
     }
 
-    /// A datagram of this length has arrived after all. A message that has hardly begun uses such
-    /// ones at once, but only one time, so that it ends.
+    /// Handles proof that datagrams of this size do get through, after the sender has fallen back.
+    /// A message that has barely begun restarts with that size. It does so at most once, so that it
+    /// cannot alternate between two sizes forever.
     fn on_late_arrival(&mut self, now: Time, length: usize) {
         if !self.forgives_lateness || length <= self.path.datagram {
             return;
@@ -467,7 +485,8 @@ impl FragmentSender {
         }
     }
 
-    /// Repeats fragments. After several timeouts, begins again with shorter datagrams.
+    /// Handles a retransmission timeout. After several in a row, the path may be dropping datagrams
+    /// of this size, so the message restarts as a new transfer with smaller ones.
     fn time_out(&mut self, now: Time) {
         let Some(message) = &mut self.message else {
             return;
@@ -489,8 +508,8 @@ impl FragmentSender {
     }
 }
 
-/// The number of a handshake that is sent now: the time in microseconds, so that its reply shows
-/// the time of the round trip. It is not 0.
+/// The number for a handshake sent now: the time in microseconds, which the reply echoes to give an
+/// RTT sample. It is never 0, because 0 marks a plain status request.
 fn handshake_number(now: Time) -> u32 {
     (now.since(Time::ZERO).as_micros() as u32).max(1)
 }

@@ -1,14 +1,19 @@
-//! The long messages to one node, and those that wait behind them. A plain value.
+//! The send queue for one peer. It holds the Raft messages that need fragmentation, and those that
+//! must stay behind them. It does no I/O. [`crate::fragment`] describes the whole send path.
 //!
-//! Entries that follow a long message wait until it has left, because the follower needs them in
-//! order. Heartbeats, votes and replies do not: they leave as datagrams of their own.
+//! **Ordering.** A follower rejects entries that arrive before their predecessors. So while the
+//! queue is not empty, all entries and snapshot chunks go through it, however small they are.
+//! Heartbeats, votes and replies bypass it, so that a large message cannot cause an election.
 //!
-//! Only this layer repeats the current transfer. The leader would do that if the reply to a *loss
-//! check* showed a gap, so a queue drops the probes for data that it still has.
+//! **Deduplication.** The leader detects lost data with a *loss check*: an empty AppendEntries or
+//! snapshot chunk positioned at the end of what it has sent. If that check overtook the queue, the
+//! follower would report a gap, and the leader would resend data that the transport is still
+//! delivering. So the queue drops such loss checks, and any message whose data it already holds.
 //!
-//! On a distant path, entries do not wait for the ack of the entries before them. The queue
-//! *releases* those. If they are lost, the follower refuses the later ones, and the leader repeats
-//! all.
+//! **Pipelining.** At a high round-trip time (RTT), the next transfer of entries may begin before
+//! the current one is acked. The queue then *releases* the current messages: it forgets them and
+//! never retransmits them. If they are lost, the follower rejects the later entries, and the leader
+//! resends everything after the gap.
 
 use std::mem::take;
 use std::net::SocketAddr;
@@ -22,8 +27,10 @@ use crate::codec::size_of;
 use crate::fragment::FragmentSender;
 use crate::joined::Joined;
 
-/// The waiting messages that are sent together: up to this many bytes, and this many windows. The
-/// link is idle for a round trip after a transfer, but its first message arrives with its last.
+/// Waiting messages are combined into one transfer of at most `TOGETHER` bytes and at most
+/// `WINDOWS_TOGETHER` congestion windows. Large transfers use the link better, because it idles for
+/// one RTT after each. But they add latency, because no message is delivered until the whole
+/// transfer has arrived.
 const TOGETHER: usize = 1 << 20;
 const WINDOWS_TOGETHER: usize = 8;
 
@@ -31,36 +38,41 @@ const WINDOWS_TOGETHER: usize = 8;
 pub(super) struct Queue {
     pub(super) address: SocketAddr,
     pub(super) sender: FragmentSender,
-    /// What is being sent.
+    /// The encoding of `current`. Empty until the sender thread has encoded those messages.
     pub(super) content: Bytes,
-    /// Whether `sender` may have a datagram before its next timeout.
+    /// Whether `sender` should be polled now, without waiting for its next deadline.
     pub(super) ready: bool,
-    /// The Raft messages that are being sent, and those that wait.
+    /// The Raft messages in the current transfer.
     pub(super) current: Vec<Message>,
+    /// The messages for later transfers, in sending order.
     pub(super) waiting: Vec<Message>,
-    /// Whether the current messages have begun before the ack of the ones before them.
+    /// Whether the current transfer began by releasing the previous one.
     overlaps: bool,
-    /// The number of such earlier messages that are not yet counted as sent.
+    /// The number of released messages that have not yet been added to the `sent` counter.
     pub(super) released: usize,
-    /// The latest heartbeat round that has left for this node.
-    round: Option<Round>,
+    /// The latest heartbeat round that has been sent to this node.
+    round: Option<TermAndRound>,
 }
 
-/// A heartbeat round, and its term.
-type Round = (Term, u64);
+/// A heartbeat round with its term, because round numbers restart in each term.
+type TermAndRound = (Term, u64);
 
-/// The state of a queue, for a thread that sends messages to its node without the lock.
+/// A summary of a [`Queue`], taken under the lock. A sending thread uses it to decide, without the
+/// lock, which of its messages may bypass the queue.
 #[derive(Default)]
 pub(crate) struct Backlog {
     is_busy: bool,
-    /// The index before the first entry in the queue.
+    /// The log index just before the first entry in the queue.
     before: Option<u64>,
-    round: Option<Round>,
+    round: Option<TermAndRound>,
 }
 
 impl Backlog {
-    /// Whether the next message must not overtake the queue. Heartbeats may: the first message
-    /// without entries of each round, and any that compares no entry of the queue.
+    /// Whether `message` must go through the queue. Call this for each message in sending order.
+    ///
+    /// An empty AppendEntries can be a heartbeat or a loss check. The first one in each round is
+    /// the heartbeat, and always bypasses the queue. A later one is held back if its `prev` is at
+    /// or after the first queued entry, and [`Queue::add`] then drops it.
     pub(crate) fn holds_back(&mut self, message: &Message) -> bool {
         let round = heartbeat_round(message);
         let is_first = round > self.round;
@@ -74,7 +86,7 @@ impl Backlog {
         }
     }
 
-    /// Records that this message is added to the queue.
+    /// Updates the summary for a message that the caller is adding to the queue.
     pub(crate) fn add(&mut self, message: &Message) {
         self.is_busy = true;
         self.before = self.before.or(entries(message).map(|(before, _)| before));
@@ -100,7 +112,8 @@ impl Queue {
         !self.current.is_empty() || !self.waiting.is_empty()
     }
 
-    /// Its state before these messages are sent to its node.
+    /// Returns a summary of the queue as it is before `messages` are sent, and records their
+    /// heartbeat round for the next call.
     pub(super) fn backlog<'a>(&mut self, messages: impl Iterator<Item = &'a Message>) -> Backlog {
         let round = self.round;
         self.round = round.max(messages.filter_map(heartbeat_round).max());
@@ -112,7 +125,8 @@ impl Queue {
         }
     }
 
-    /// When the next transfer begins, unless an ack arrives.
+    /// When the next transfer can begin. [`Time::NEVER`] if nothing is waiting, or if an ack must
+    /// arrive first.
     pub(super) fn next_begin(&self) -> Time {
         match self.waiting.first() {
             Some(_) if self.current.is_empty() => Time::ZERO,
@@ -129,11 +143,13 @@ impl Queue {
         }
     }
 
-    /// Only entries overlap, because later entries show their loss to the leader.
+    /// Whether the message may be pipelined. Only entries are, because the follower's rejection of
+    /// later entries tells the leader about a loss.
     fn may_overlap(&self, message: &Message) -> bool {
         entries(message).is_some() && self.sender.may_overlap(size_of(message))
     }
 
+    /// Starts the transfer. `content` is the encoding of the `current` messages.
     pub(super) fn begin(&mut self, now: Time, content: &Bytes) {
         (self.content, self.ready) = (content.clone(), true);
         self.sender.begin(now, content.clone());
@@ -154,18 +170,19 @@ impl Queue {
         self.end_current(discarded);
     }
 
-    /// Adds a message, unless the earlier ones contain the same. The leader repeats what it
-    /// believes to be lost, but this queue repeats it anyway. A loss check contains nothing.
+    /// Queues a message, unless the queue already holds all of its data. That drops the leader's
+    /// retransmissions of data that is still on its way, and also loss checks, which have no data.
     pub(super) fn add(&mut self, message: Message, discarded: &mut Discarded) {
         let all = || self.current.iter().chain(&self.waiting);
         if all().any(|earlier| earlier.term < message.term) {
-            // Another leader, or another log.
+            // Messages of an older term are obsolete, and the log may have changed since.
             self.clear(discarded);
         } else if contains(all(), &message) {
             return;
         }
         if let Some((first, _)) = entries(&message) {
-            // The leader went back: it repeats what follows, too.
+            // If the leader has gone back to an earlier index, it will also resend the entries
+            // after it. Drop the waiting messages that start at or after that index.
             let follows = |earlier: &mut Message| {
                 entries(earlier).is_some_and(|(earlier, _)| earlier >= first)
             };
@@ -175,7 +192,8 @@ impl Queue {
             ));
             let current = self.current.first().and_then(entries);
             if self.overlaps && current.is_some_and(|(current, _)| first < current) {
-                // A released transfer is lost, so the follower refuses all that is in flight.
+                // The leader is resending released entries, so those were lost. The follower will
+                // reject the current transfer too, so there is no point in finishing it.
                 self.sender.pause_pipeline();
                 self.end_current(discarded);
             }
@@ -183,7 +201,8 @@ impl Queue {
         self.waiting.push(message);
     }
 
-    /// Moves waiting messages to the current ones, to be sent together. There must be one.
+    /// Moves the messages for the next transfer from `waiting`, which must not be empty, to
+    /// `current`. If a transfer is still in progress, it is released.
     pub(super) fn take_waiting(&mut self, discarded: &mut Discarded) {
         self.overlaps = !self.current.is_empty();
         if self.overlaps {
@@ -191,10 +210,12 @@ impl Queue {
             self.sender.release();
             self.discard_current(discarded);
         }
-        // If more than a window waits, only a long transfer is sure to keep the link busy.
+        // Do not start pipelining if more than a window is waiting. Only a large transfer is then
+        // sure to keep the link busy.
         let all_fit = || self.waiting.iter().map(size_of).sum::<usize>() <= self.sender.window();
         let limit = if self.may_overlap(&self.waiting[0]) && (self.overlaps || all_fit()) {
-            // The pace would delay the first message of a longer transfer.
+            // Take only one burst. Pacing would stretch a larger transfer, and delay the delivery
+            // of its first message.
             self.sender.burst()
         } else {
             TOGETHER.min(WINDOWS_TOGETHER * self.sender.window())
@@ -209,8 +230,8 @@ impl Queue {
     }
 }
 
-/// The round of an AppendEntries without entries.
-fn heartbeat_round(message: &Message) -> Option<Round> {
+/// The term and heartbeat round of an empty AppendEntries. `None` for any other message.
+fn heartbeat_round(message: &Message) -> Option<TermAndRound> {
     match message.body.inner() {
         Body::AppendEntries { entries, beat, .. } if entries.is_empty() => {
             Some((message.term, beat.round))
@@ -219,7 +240,7 @@ fn heartbeat_round(message: &Message) -> Option<Round> {
     }
 }
 
-/// The index before the first entry of a message, and that of the last.
+/// For an AppendEntries, the log index before its first entry and the index of its last entry.
 fn entries(message: &Message) -> Option<(u64, u64)> {
     match message.body.inner() {
         Body::AppendEntries { prev, entries, .. } => {
@@ -229,8 +250,8 @@ fn entries(message: &Message) -> Option<(u64, u64)> {
     }
 }
 
-/// Whether earlier messages of the same term contain all entries of this one, or the same part of
-/// the same snapshot.
+/// Whether the `earlier` messages of the same term already cover the entries or the snapshot chunk
+/// in `message`. Always true for a loss check.
 fn contains<'a>(mut earlier: impl Iterator<Item = &'a Message>, message: &Message) -> bool {
     if let Body::InstallSnapshot { chunk, .. } = message.body.inner() {
         if chunk.bytes.is_empty() && chunk.head.is_none() {
