@@ -55,7 +55,7 @@ fn main() {
 
     println!(
         "\nHOPS of an election over UDP without pre-vote; microseconds, medians of {elections}, \
-         including the cost of recording"
+         including tracing overhead"
     );
     let table = Table::new("", 49).numbers(setups.iter().map(|setup| setup.store), 7);
     let sizes = setups.iter().map(|setup| format!("{} nodes", setup.nodes));

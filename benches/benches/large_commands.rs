@@ -22,7 +22,7 @@ fn main() {
     let table = Table::new("commands", 32)
         .numbers(["TCP", "UDP", "ratio"], 7)
         .numbers(["UDP with 0.1.0"], 16);
-    println!("\nLONG COMMANDS, 3 nodes, median of {TURNS} turns in milliseconds");
+    println!("\nLARGE COMMANDS, 3 nodes, median of {TURNS} runs in milliseconds");
     println!("{}", table.heading());
     for store in [Store::Memory, Store::Durable] {
         let start = |network| LargeCluster::start(network, store, scratch);

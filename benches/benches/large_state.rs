@@ -34,7 +34,7 @@ fn main() -> ExitCode {
             .get(flag + 1)
             .and_then(|mib| mib.parse::<u64>().ok());
         let Some(mib) = mib.filter(|mib| (1..=64 << 10).contains(mib)) else {
-            eprintln!("--mib needs the size of the state of a node in MiB, such as 500");
+            eprintln!("--mib needs each node's state size in MiB, such as 500");
             return ExitCode::from(2);
         };
         extent.state = mib << 20;

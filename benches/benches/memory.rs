@@ -40,12 +40,12 @@ fn main() {
     let full = HEAP.current_usage();
     let (node, log) = ((idle - before) as f64, (full - idle) as f64);
     let table = Table::new("", 32).numbers([""], 8).text("", 0);
-    let per_entry = format!("MB, {:.0} bytes an entry", log / ENTRIES as f64);
+    let per_entry = format!("MB, {:.0} bytes per entry", log / ENTRIES as f64);
     let entries = format!("and {ENTRIES} entries of {COMMAND} bytes");
-    println!("\nMEMORY on the heap, without the stacks of the threads");
+    println!("\nMEMORY on the heap, excluding thread stacks");
     println!(
         "{}",
-        table.row("a node that idles", [number(node / 1e3, 1), "kB".into()])
+        table.row("an idle node", [number(node / 1e3, 1), "kB".into()])
     );
     println!("{}", table.row(&entries, [number(log / 1e6, 1), per_entry]));
 }

@@ -43,6 +43,6 @@ pub fn exit_status(failed_rows: usize) -> ExitCode {
     if failed_rows == 0 {
         return ExitCode::SUCCESS;
     }
-    eprintln!("error: {failed_rows} of the measurements failed; the text above has the reasons");
+    eprintln!("error: {failed_rows} of the measurements failed; see above for the reasons");
     ExitCode::FAILURE
 }

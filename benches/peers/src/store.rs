@@ -34,19 +34,19 @@ use self::turn::Store;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Measures writes and linearizable reads of the program `biglock` beside etcd.
+/// Compares the `biglock` binary with etcd, for writes and linearizable reads.
 #[derive(Parser)]
 #[command(bin_name = "cargo bench --bench store --")]
 struct Arguments {
     /// OPERATION[/BYTES[/CLIENTS[/keys]]], such as `get` or `put/256/16` [default: all]
     rows: Vec<String>,
-    /// The program `biglock` [default: a release build of this checkout]
+    /// The `biglock` binary to measure [default: a release build of this checkout]
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// The number of clusters of each store for each row [default: 3]
+    /// How many runs per store and row, each on a new cluster [default: 3]
     #[arg(long, value_name = "N")]
     turns: Option<NonZeroUsize>,
-    /// One turn of one second
+    /// Do a single run of one second
     #[arg(long)]
     quick: bool,
     /// Print the names of the rows

@@ -210,10 +210,10 @@ fn commits(table: &Table, busy: usize) -> Vec<Turns> {
     let wires = &[THREADS, UDP][usize::from(busy > 0)..];
     if busy == 0 {
         println!(
-            "\nCOMMITS, one in flight, 3 nodes in memory; per second, medians of {count} turns"
+            "\nCOMMITS, one in flight, 3 nodes in memory; per second, medians of {count} runs"
         );
     } else {
-        println!("\nCOMMITS with one in flight, beside a busy thread for each core ({busy})");
+        println!("\nCOMMITS with one in flight, with one busy thread per core ({busy})");
     }
     let _load = occupy_processors(busy);
     println!("{}", table.heading());
@@ -266,7 +266,7 @@ pub fn throughput(rows: &[ThroughputRow], load: Load) {
         println!("{}", table.row(row.wire, cells));
     }
     println!(
-        "  Ratio: median of Biglock / median of the peer. Paired: median of the single ratios."
+        "  Ratio: median of Biglock / median of the peer. Paired: median of the per-run ratios."
     );
     let rates: Vec<Turns> = rows.iter().map(|row| row.rates).collect();
     print!("{}", load.note(&rates));

@@ -12,17 +12,17 @@ use crate::support::stopwatch::Moment;
 
 /// The hops in their order. Each starts where the one before ends.
 pub const HOPS: [&str; 11] = [
-    "deadline fires -> election thread has the lock",
-    "it campaigns",
-    "requests leave, and its own write begins",
-    "wire: request -> the deciding voter has it",
+    "timeout fires -> election thread has the lock",
+    "node becomes a candidate",
+    "requests are sent, candidate's write begins",
+    "network: request reaches the deciding voter",
     "voter decides",
-    "voter's vote: write, report -> answer leaves",
-    "wire: answer -> candidate has it",
-    "candidate counts it: enough other votes",
+    "voter persists its vote and sends the reply",
+    "network: reply reaches the candidate",
+    "candidate counts the deciding vote",
     "rest of own write -> election thread has the lock",
-    "it becomes leader: (a)",
-    "wire: announcement -> a majority knows: (b)",
+    "candidate becomes leader: (a)",
+    "network: a majority learns of the leader: (b)",
 ];
 
 /// Runs elections without pre-vote. Returns the times of the hops, one row per election, and the

@@ -65,7 +65,7 @@ pub(super) fn elections(extent: Extent, scratch: &Path) {
 fn print_ratios(work: &str, bounds: &[Bound]) {
     for bound in bounds {
         let what = format!(
-            "{work} of {} nodes, to its messages + a raw sync",
+            "{work} latency, {} nodes / lower bound (messages + raw fsync)",
             bound.nodes
         );
         if let Some(doubt) = bound.doubt(bounds) {

@@ -41,12 +41,12 @@ pub(super) fn measure(extent: Extent, scratch: &Path) -> usize {
     ];
     let failed = rows.iter().filter(|&&is_done| !is_done).count();
     if !cfg!(target_os = "linux") {
-        print("memory beyond the state", "not measured: it needs Linux");
+        print("memory on top of the state", "not measured: it needs Linux");
         return failed;
     }
-    print("memory beyond the state, MiB", steady);
+    print("memory on top of the state, MiB", steady);
     let peak = cluster.memory_beyond_state() / MIB;
-    let what = "the same while the cluster writes as fast as it can, MiB";
+    let what = "memory on top of the state at maximum write throughput, MiB";
     print(what, peak);
     failed
 }
@@ -68,7 +68,7 @@ fn steady_writes(cluster: &mut Cluster, extent: Extent) -> bool {
     cluster.settle();
 
     let stall = cluster.longest_stall();
-    let changed = format!("leader changes, {taken} snapshots a node (machine paused {stall} ms)");
+    let changed = format!("leader changes, {taken} snapshots per node (machine paused {stall} ms)");
     if taken >= extent.snapshots {
         print(&changed, changes)
     } else {
@@ -84,7 +84,7 @@ fn commits_during_snapshots(cluster: &Cluster) {
     let snapshots = (0..NODES).flat_map(|node| cluster.seen(node).snapshots.clone());
     let commits = (0..NODES).flat_map(|node| cluster.seen(node).commits.clone());
     let periods = Periods::new(snapshots.collect(), commits.collect());
-    let what = "p99 of a commit during a snapshot, to that without";
+    let what = "p99 commit latency, during / outside snapshots";
     let Some((during, without)) = periods.quantiles(0.99) else {
         return print(what, "too few");
     };
@@ -107,7 +107,7 @@ fn folder_size(cluster: &mut Cluster, extent: Extent) -> (f64, bool) {
     cluster.settle();
     cluster.wait_until_freed();
     let what = format!(
-        "folder after writes of {} log limits, to state + log limit",
+        "disk usage after writing {} x the log limit / (state + log limit)",
         extent.log_limits
     );
     if !in_time {
@@ -135,7 +135,7 @@ fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) -> bool {
         };
         (cluster.wait(limit, done), now().since(begin))
     };
-    let what = "follower without files catches up";
+    let what = "empty follower catches up";
     let (done, idle) = transfer(cluster, 0, Duration::from_secs(300));
     if !done {
         print(what, "never");
@@ -153,7 +153,7 @@ fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) -> bool {
     let reached = written as f64 / now().since(begin).as_secs_f64() / rate;
     cluster.write(0);
     let what = format!(
-        "follower catches up at {:.0} % writes, in undisturbed transfers",
+        "catch-up time, writes at {:.0} % of transfer throughput / no writes",
         reached * 100.0
     );
     if done {

@@ -63,18 +63,18 @@ fn elections(page: &mut String, measured: &[Elections], age: u64) -> fmt::Result
     let rejected: usize = measured.iter().map(|one| one.rejected).sum();
     writeln!(
         page,
-        "\nELECTIONS, from the election deadline; microseconds, medians; each followed by its \
-         floor\n{elections} elections measured {age} s ago, {rejected} rejected \
-         (not exactly one campaign, one term, each message once)"
+        "\nELECTIONS, median latency from the election timeout, and its floor; microseconds\n\
+         {elections} elections measured {age} s ago, {rejected} rejected (valid: one campaign, \
+         one term, each message once)"
     )?;
     let (durable, in_memory): (Vec<_>, Vec<_>) =
         measured.iter().partition(|one| !one.raw_write.is_empty());
     election_table(page, "", &in_memory, |_| &[])?;
     let floor = ", and a durable write to a plain file";
     election_table(page, floor, &durable, |one| &one.raw_write)?;
-    let floor = ", and a commit of DiskStorage";
+    let floor = ", and a DiskStorage commit";
     election_table(page, floor, &durable, |one| &one.store_write)?;
-    *page += "\nRatio: median of the elections / median of the floor. \
+    *page += "\nRatio: median election latency / median floor.\n\
         Paired: median of the ratios of each election to the floor measured right after it.\n";
     disk(page, measured)
 }
@@ -100,7 +100,7 @@ fn election_table(
     }
     writeln!(
         page,
-        "\nFloor: the sends and receives that must follow each other{floor}\n{}",
+        "\nFloor (lower bound): the sequential sends and receives{floor}\n{}",
         table.heading()
     )?;
     for row in rows {
@@ -148,9 +148,10 @@ fn disk(page: &mut String, measured: &[Elections]) -> fmt::Result {
     };
     writeln!(
         page,
-        "\nOne durable write: raw (512 bytes in place, fdatasync) {raw:.0}, p99 {raw99}; \
-         a commit of DiskStorage {store:.0}, p99 {store99}: {:.2} times the raw one.\n\
-         Each row measures its own write, so only the messages of floors must grow with the nodes.",
+        "\nOne durable write: raw (512 bytes in place, fdatasync) {raw:.0}, p99 {raw99}; a \
+         DiskStorage commit {store:.0}, p99 {store99}: {:.2} times the raw one.\n\
+         Each row measures its own write, so only a floor's network part must grow with cluster \
+         size.",
         store / raw,
     )
 }
@@ -158,12 +159,13 @@ fn disk(page: &mut String, measured: &[Elections]) -> fmt::Result {
 fn commits(page: &mut String, measured: &[Commits], age: u64) -> fmt::Result {
     let table = Table::new("wire", 7)
         .text("store", 7)
-        .numbers(["nodes", "in flight", "proposed", "a second"], 10)
-        .numbers(["us a command"], 13);
+        .numbers(["nodes", "in flight", "proposed", "per second"], 10)
+        .numbers(["us/command"], 13);
     writeln!(
         page,
-        "\nCOMMITS, from the proposal to its reply; {COMMAND} bytes a command; \
-         measured {age} s ago\n{}",
+        "\nCOMMITS, from the proposal to its reply; {COMMAND} bytes per command; measured {age} s \
+         ago\n\
+         {}",
         table.heading()
     )?;
     for row in measured {

@@ -14,7 +14,8 @@ use crate::support::stopwatch::{SILENCE, now, pause};
 /// A line for the user if this folder is in memory, else an empty text. It needs Linux.
 pub fn memory_note(folder: &Path) -> &'static str {
     if is_in_memory(folder) {
-        "The target folder is in memory, so no sync reached a disk. Set CARGO_TARGET_DIR to one.\n"
+        "No fsync reached a disk: the target directory is in memory. Point CARGO_TARGET_DIR at a \
+         disk.\n"
     } else {
         ""
     }

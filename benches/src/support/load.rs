@@ -97,12 +97,12 @@ impl Load {
     pub fn note(&self, rows: &[Turns]) -> String {
         let mut signs = Vec::new();
         if self.stolen > MAX_STOLEN {
-            signs.push(format!("{:.0} % stolen time", 100.0 * self.stolen));
+            signs.push(format!("{:.0} % CPU steal time", 100.0 * self.stolen));
         }
         if self.others > MAX_OTHERS {
             let percent = 100.0 * self.others;
             signs.push(format!(
-                "other programs used {percent:.0} % of the processors"
+                "other programs used {percent:.0} % of the CPU time"
             ));
         }
         let disagree = rows.iter().filter(|turns| turns.disagree()).count();

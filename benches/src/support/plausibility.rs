@@ -29,7 +29,7 @@ impl Bound {
         if self.floor > self.measured {
             Some("the floor exceeds the median")
         } else if rows.iter().any(undercuts) {
-            Some("the floor exceeds that of more nodes or rounds")
+            Some("the floor exceeds that of a row with more nodes or rounds")
         } else {
             None
         }
@@ -38,5 +38,5 @@ impl Bound {
 
 /// The line below a row that has no ratio for this reason.
 pub fn no_ratio(doubt: &str) -> String {
-    format!("    no ratio: {doubt}, so it is no lower bound")
+    format!("    no ratio: {doubt}, so it is not a lower bound")
 }

@@ -20,7 +20,7 @@ pub(crate) fn check_signals() -> Result<(), String> {
     if cfg!(unix) {
         Ok(())
     } else {
-        Err("failovers need the signals of Unix".into())
+        Err("failover benchmarks need Unix signals".into())
     }
 }
 

@@ -430,12 +430,12 @@ fn stolen_time_and_other_programs_make_a_machine_too_busy() {
         (
             "1300 0 100 1400 0 0 0 700",
             (100, 200),
-            Some("33 % stolen time"),
+            Some("33 % CPU steal time"),
         ),
         (
             "1500 300 100 1100 0 0 0 500",
             (100, 200),
-            Some("other programs used 50 % of the processors"),
+            Some("other programs used 50 % of the CPU time"),
         ),
         // A run of a few ticks.
         ("1005 0 0 1000 0 0 0 505", (0, 0), None),

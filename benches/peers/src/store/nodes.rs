@@ -61,7 +61,7 @@ impl Nodes {
             if let Some(status) = process.ended() {
                 let log = fs::read_to_string(log).unwrap_or_default();
                 let last = log.lines().last().unwrap_or_default();
-                return Err(format!("a node has ended: {status}: {last}").into());
+                return Err(format!("a node exited: {status}: {last}").into());
             }
         }
         Ok(())

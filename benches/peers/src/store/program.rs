@@ -9,7 +9,7 @@ use super::Result;
 
 /// Builds `biglock` as a user does, in the main workspace. Returns its path.
 pub(super) fn build() -> Result<PathBuf> {
-    eprintln!("Building `biglock`. The first build takes some minutes.");
+    eprintln!("Building `biglock`. The first build takes a few minutes.");
     let mut cargo = Command::new(env!("CARGO"));
     cargo
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
@@ -25,7 +25,7 @@ pub(super) fn build() -> Result<PathBuf> {
         message["executable"].as_str().map(PathBuf::from)
     };
     let program = output(&mut cargo)?.lines().find_map(executable);
-    Ok(program.ok_or("cargo built no program: name one with `--program`")?)
+    Ok(program.ok_or("cargo built no binary: pass one with `--program`")?)
 }
 
 /// The first line of `--version`.

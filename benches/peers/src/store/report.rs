@@ -30,10 +30,11 @@ pub(super) fn buffer_limit() {
 pub(super) fn shares(check: &Result<()>) {
     match check {
         Ok(()) => {
-            println!("Each node has the same share of the processors as all clients together.")
+            println!("Each node has the same CPU share as all clients together.")
         }
         Err(why) => println!(
-            "The nodes get no share of the processors, so many clients starve them: {why}."
+            "The nodes have no reserved CPU share, so a large number of clients can starve them: \
+             {why}."
         ),
     }
 }
@@ -54,7 +55,7 @@ pub(super) fn heading(
         println!("    {clients}");
     }
     println!("The nodes communicate {}.", network.description());
-    println!("\nSTORE, {NODES} durable processes, linearizable reads; turns: {turns} of {time:?}");
+    println!("\nSTORE, {NODES} durable processes, linearizable reads; runs: {turns} of {time:?}");
     println!("{}", table().heading());
     Ok(())
 }

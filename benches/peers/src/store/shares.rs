@@ -43,7 +43,7 @@ pub(super) fn check_scheduler(read: impl Fn(&Path) -> Option<String>) -> Result<
         _ => false,
     };
     if groups.lines().any(schedules) {
-        return Err("the benchmark must run outside a control group for processors".into());
+        return Err("the benchmark must run outside any CPU cgroup".into());
     }
     Ok(())
 }

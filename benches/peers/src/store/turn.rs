@@ -94,7 +94,7 @@ impl Cluster {
         let term = views[0].term;
         match views.iter().position(|view| view.is_leader) {
             Some(node) if views.iter().all(|view| view.term == term) => Ok(Leader { term, node }),
-            _ => Err("the nodes agree on no leader".into()),
+            _ => Err("the nodes did not agree on a leader".into()),
         }
     }
 }

@@ -19,7 +19,7 @@ pub fn existing_files(scratch: &Path, criterion: Option<&Path>) -> String {
         lines += &format!("Plots:  {}\n", plots.display());
     }
     if let Some(output) = existing(scratch.join(OUTPUT)) {
-        let plot = existing(scratch.join(PLOT)).map(|_| format!(", and {PLOT} beside it"));
+        let plot = existing(scratch.join(PLOT)).map(|_| format!(", and {PLOT} next to it"));
         lines += &format!("Output: {}{}\n", output.display(), plot.unwrap_or_default());
     }
     lines

@@ -111,7 +111,7 @@ pub fn print(
 ) -> io::Result<usize> {
     writeln!(
         out,
-        "Biglock over UDP on loopback, in one to two minutes. benches/peers compares with raft-rs."
+        "Measuring Biglock over loopback UDP (one to two minutes). For raft-rs, see benches/peers."
     )?;
     let mut rows = section(out, &ELECTIONS, source)?;
     let failed_outages = outages(out, etcd, source)?;
@@ -168,7 +168,7 @@ fn section(
     }
     writeln!(
         out,
-        "  Floor: {}. Ratio: median / (floor + write).",
+        "  Floor (lower bound): {}. Ratio: median / (floor + write).",
         section.floor
     )?;
     Ok(measured)
@@ -183,8 +183,10 @@ fn outages(
     let (table, mut failed) = (outage_table(), 0);
     writeln!(out, "\n{OUTAGE_TITLE}\n{}", table.heading())?;
     let mut note = match etcd {
-        Some(_) => "etcd has its best case: a client that retries through a survivor every 10 ms.",
-        None => "To compare with etcd, install it: the program `etcd` is not in the PATH.",
+        Some(_) => {
+            "This is etcd's best case: its client retries through a surviving node every 10 ms."
+        }
+        None => "To compare with etcd, install it: the `etcd` binary is not in the PATH.",
     }
     .to_string();
     for row in &OUTAGES {

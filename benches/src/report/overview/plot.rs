@@ -18,7 +18,7 @@ pub fn election_plot(measured: &[Elections]) -> String {
     };
     let lines: Vec<Line> = measured.iter().filter(is_drawn).map(line).collect();
     let diagram = Diagram {
-        title: "Elections that have ended within this time, over UDP on loopback".into(),
+        title: "Cumulative distribution of election latency, over loopback UDP".into(),
         axis: "from the election timeout until a majority knows the leader, ms",
         ticks: ticks_around(&lines),
         lines,

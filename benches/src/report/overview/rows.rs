@@ -40,7 +40,7 @@ pub enum Kind {
 /// The part above the outages.
 pub const ELECTIONS: Section = Section {
     title: "ELECTIONS, from the election timeout until a majority knows the leader",
-    floor: "the sends and receives that must follow each other",
+    floor: "the sequential sends and receives",
     rows: &[
         row(3, Store::Durable, PRE_VOTE),
         row(5, Store::Durable, PRE_VOTE),
@@ -57,7 +57,7 @@ pub const ELECTIONS: Section = Section {
 /// The part below the outages.
 pub const COMMITS: Section = Section {
     title: "COMMITS, one command in flight, from the proposal until its reply",
-    floor: "the sends and receives of one round trip",
+    floor: "one network round trip",
     rows: &[
         row(3, Store::Durable, Kind::Commit),
         row(3, Store::Memory, Kind::Commit),
