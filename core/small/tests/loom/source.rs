@@ -9,16 +9,18 @@ use std::collections::BTreeSet;
 
 use self::tokens::{Token, tokens_of};
 
-const SLEEP: &str = "sleeps by the machine's clock, which the tests cannot move.\n\
-    Call `self.sleep(outside, duration)?` instead. That does not compile inside a section,\n\
-    because a thread must not sleep with the lock (rule 4).";
+const SLEEP: &str = "sleeps on the real clock, which the tests cannot control.\n\
+    Call `self.sleep(outside, duration)?` instead. That does not compile inside a critical \
+    section,\n\
+    because a thread must not sleep while it holds the lock (rule 4).";
 
-const THREAD: &str = "starts a thread of std, which loom cannot schedule.\n\
-    Add a lasting thread to `SmallNode::THREADS` instead. A request needs no thread here, because\n\
-    `send` waits for no reply. To try a thread for each request, edit tests/loom/lecture.rs.";
+const THREAD: &str = "starts a std thread, which loom cannot schedule.\n\
+    Add a long-running thread to `SmallNode::THREADS` instead. A request needs no thread, \
+    because\n\
+    `send` does not wait for a reply. To try one thread per request, edit tests/loom/lecture.rs.";
 
-const CLOCK: &str = "reads the machine's clock, which the tests cannot move.\n\
-    Call `state.now()` in a section instead.";
+const CLOCK: &str = "reads the real clock, which the tests cannot control.\n\
+    Call `state.now()` in a critical section instead.";
 
 const OTHER_DATA: &str = "shares data outside the node's lock. Loom does not vary the order\n\
     of those accesses. Keep the data in `State` instead (rule 1).";
@@ -26,7 +28,7 @@ const OTHER_DATA: &str = "shares data outside the node's lock. Loom does not var
 const CHANNEL: &str = "uses a channel or a `Condvar` of std, which the tests cannot see.\n\
     Keep the data in `State` instead, such as a `VecDeque` for a channel. To wait for it, copy\n\
     the function `wait`, and let the copy pass the whole `State` to its condition.\n\
-    The tests judge the lines that `next_line` returns.";
+    The tests check the lines that `next_line` returns.";
 
 /// The line and the name of each section that has run.
 pub type Entered = BTreeSet<(u32, &'static str)>;

@@ -50,7 +50,8 @@ pub(crate) fn one_vote() {
     let mut server = Server::new(Follower, &[]);
     let requests = [(2, 3), (3, 3), (2, 3), (3, 4)];
     let votes = requests.map(|(from, term)| server.receive(from, term, request_vote(&[])));
-    let rule = "a server votes for the first candidate of each term, whenever that asks";
+    let rule = "a server grants its vote to the first candidate of each term, every time that \
+        candidate asks";
     assert_eq!(votes, [true, false, true, true], "{rule}");
 
     let mut server = Server::new(Candidate, &[]);
@@ -82,7 +83,10 @@ pub(crate) fn majority_of_votes() {
     assert_eq!(server.raft.term(), Term(4), "each campaign has a new term");
     let request = request_vote(&[1, 2]);
     let asked = server.sent.iter().filter(|it| it.body == request).count();
-    assert_eq!(asked, 4, "a candidate tells all others the end of its log");
+    assert_eq!(
+        asked, 4,
+        "a candidate sends its last log index and term to all other servers"
+    );
     let answer = VoteResult::Refused(Refusal::LogBehind);
     server.receive(2, 4, GRANTED);
     server.receive(2, 4, GRANTED);
@@ -94,7 +98,7 @@ pub(crate) fn majority_of_votes() {
     assert_eq!(
         server.sent.len(),
         4,
-        "a new leader tells all others at once"
+        "a new leader sends AppendEntries to all other servers immediately"
     );
 }
 
@@ -126,7 +130,7 @@ pub(crate) fn timer() {
     server.at.now = server.at.now + server.raft.settings().election_timeout_max;
     server.receive(2, 4, matched(0));
     let is_reset = server.raft.election_deadline() > Some(server.at.now);
-    assert!(is_reset, "a deposed leader starts its election timer anew");
+    assert!(is_reset, "a deposed leader restarts its election timer");
 }
 
 pub(crate) fn consistency_check() {
@@ -191,7 +195,7 @@ pub(crate) fn leader_commit() {
     assert_eq!(server.raft.commit(), 0, "{rule}");
     server.receive(2, 3, matched(3));
     server.receive(2, 3, matched(3));
-    assert_eq!(server.raft.commit(), 0, "two of five are no majority");
+    assert_eq!(server.raft.commit(), 0, "two of five are not a majority");
     server.receive(2, 3, matched(2));
     server.receive(3, 3, matched(3));
     let rule = "three of five commit an entry, and a late reply does not lower matchIndex";
@@ -251,7 +255,10 @@ pub(crate) fn persistence() {
         let (mut server, kind) = (Server::new(Follower, &[1, 1]), request.name());
         server.handle(2, term, request);
         let is_silent = server.raft.take_messages().is_empty();
-        assert!(is_silent, "a server writes before it replies to {kind}");
+        assert!(
+            is_silent,
+            "a server persists its state before it replies to {kind}"
+        );
         server.flush();
         let state = |it: &Server| (it.raft.hard_state(), it.log());
         let restarted = Server::start(5, server.disk.clone());
@@ -263,6 +270,6 @@ pub(crate) fn persistence() {
     let index = entry.expect("it leads").index;
     server.handle(2, 3, matched(index));
     server.handle(3, 3, matched(index));
-    let rule = "a leader counts its own entry only when that is on its disk";
+    let rule = "a leader counts its own copy of an entry only once it is on disk";
     assert!(server.raft.commit() < index, "{rule}");
 }

@@ -49,7 +49,9 @@ impl Options {
         };
         let mut tests = Vec::from_iter(TESTS.iter().filter(|test| is_selected(test.name)));
         if tests.is_empty() && !LECTURE.into_iter().any(is_selected) {
-            return Err("no test has such a name. `cargo verify-small --list` prints all".into());
+            return Err(
+                "no test matches that name. `cargo verify-small --list` lists all tests".into(),
+            );
         }
         let has_model = tests.iter().any(|test| matches!(test.body, Body::Model(_)));
         if has_model && !only_lists && !is_selected(PRECONDITION.name) {
@@ -67,6 +69,6 @@ impl Options {
 
 fn number(name: &str, text: Option<String>, default: usize) -> Result<usize, String> {
     let Some(text) = text else { return Ok(default) };
-    let advice = |_| format!("{name} is {text:?}. Write a positive number, such as {default}");
+    let advice = |_| format!("{name} is {text:?}. Use a positive number, such as {default}");
     text.parse().map(NonZero::get).map_err(advice)
 }

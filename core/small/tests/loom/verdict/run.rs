@@ -120,11 +120,12 @@ impl Job {
                 (executions, stalled) = (progress.executions, 0);
             }
             if progress.depth != Depth::Complete {
-                NOTICE
-                    .call_once(|| eprintln!("A search exceeds its budget. This may take minutes."));
+                NOTICE.call_once(|| {
+                    eprintln!("A search has exceeded its execution budget. This may take minutes.")
+                });
             }
         }
-        Err("the last thread that ran loops for ever, or blocks where loom cannot see it".into())
+        Err("the last thread that ran loops forever, or blocks where loom cannot see it".into())
     }
 }
 

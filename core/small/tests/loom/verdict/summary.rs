@@ -32,8 +32,9 @@ pub(crate) fn print(outcomes: &[Outcome], options: &Options) -> ExitCode {
         .any(|it| it.progress.depth != Depth::Complete)
     {
         println!(
-            "Each further section multiplies the executions. To lift the budget of {} for a \
-             model:\n    {BUDGET_VARIABLE}={} cargo verify-small NAME",
+            "Each additional critical section multiplies the number of executions.\n\
+             To raise the budget of {} executions per model:\n    {BUDGET_VARIABLE}={} cargo \
+             verify-small NAME",
             options.budget,
             options.budget.saturating_mul(100)
         );
@@ -63,8 +64,10 @@ fn print_complete(outcomes: &[Outcome]) {
             count => format!("{}: {count} tests hold", file(first)),
         };
         match (&first.test.body, limit) {
-            (Body::Source(_), _) => println!("{subject} for the text of small_raft.rs."),
-            (Body::Plain(_), _) => println!("{subject} for plain `Raft` values."),
+            (Body::Source(_), _) => println!("{subject} for the source code of small_raft.rs."),
+            (Body::Plain(_), _) => {
+                println!("{subject} for the `Raft` state machine, without threads.")
+            }
             (_, None) => println!("{subject} in every interleaving. Executions: {executions}."),
             (_, Some(limit)) => {
                 println!("{subject}. Executions: {executions}.\n    Limit: {limit}.")
@@ -78,15 +81,15 @@ fn print_partial(Outcome { test, progress, .. }: &Outcome) {
         return;
     }
     let (name, threads) = (test.name, SmallNode::THREADS.len());
-    let no_room = format!("loom has no room there for nodes with {threads} threads");
+    let no_room = format!("nodes with {threads} threads exceed loom's thread limit here");
     let (all, omitted) = (progress.scenarios, progress.scenarios_without_room);
     if omitted == all {
         return println!("{name} has not run: {no_room}.");
     }
     let bound = match progress.depth {
         Depth::Complete => String::new(),
-        Depth::Preemptions(bound) => format!(" Bound on preemptions: {bound}."),
-        Depth::FirstExecutions => format!(" Bound: {LAST_RESORT} for a scenario."),
+        Depth::Preemptions(bound) => format!(" Preemption bound: {bound}."),
+        Depth::FirstExecutions => format!(" Bound: {LAST_RESORT} executions per scenario."),
     };
     let executions = progress.executions;
     println!("{name} holds in the searched part. Executions: {executions}.{bound}");
@@ -123,17 +126,18 @@ fn print_sections(source: &Source, has_all_tests: bool) -> bool {
     } in &left
     {
         println!(
-            "No test has entered the section \"{name}\" in `{function}` (small_raft.rs:{line})."
+            "No test has entered the critical section \"{name}\" in `{function}` \
+             (small_raft.rs:{line})."
         );
     }
     if !left.is_empty() {
         println!(
-            "    List a thread in `SmallNode::THREADS`. For other code, add a test: \
+            "    Add a new thread to `SmallNode::THREADS`. For other code, add a test: see \
              tests/loom/README.md."
         );
     } else if has_all_tests {
         let count = source.sections().len();
-        println!("The tests have entered all {count} sections of small_raft.rs.");
+        println!("The tests have entered all {count} critical sections of small_raft.rs.");
     }
     left.is_empty()
 }

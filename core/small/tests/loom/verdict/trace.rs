@@ -55,7 +55,7 @@ impl Trace {
         let message = if message.starts_with("deadlock") {
             "deadlock: each thread waits, and none can wake another".into()
         } else if message.starts_with("Model exceeded maximum number of branches") {
-            "the threads never come to rest: one of them loops without sleeping".into()
+            "livelock: a thread keeps looping without ever sleeping".into()
         } else {
             format!("{message}\n{place}")
                 .trim_end()
