@@ -1,4 +1,4 @@
-//! Known bugs: their pages, and planting them in a copy of the source.
+//! Planted bugs: reads their pages, and applies them to a copy of the source.
 
 pub mod plant;
 #[cfg(any(biglock_loom, test))]

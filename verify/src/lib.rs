@@ -1,13 +1,15 @@
-//! The checks behind `cargo verify`, and the simulator.
+//! The model checks behind `cargo verify`, and a deterministic simulator for whole clusters.
 //!
-//! To test a state machine of your own, begin at [`simulator::ServiceTest`]. With
-//! `default-features = false`, this package has only the simulator and the specification. The
-//! feature `user-checks` adds the module `user_checks`, and `--cfg biglock_no_simulator` removes
-//! the simulator from such a build.
+//! To test your own state machine under faults, start with [`simulator::ServiceTest`]. To
+//! model-check your own threads, use the `user_checks` module, which needs `--cfg biglock_loom`.
 //!
-//! `cargo verify` builds this package with `--cfg biglock_loom`, in a separate target folder.
-//! Without that cfg there is no model checker. The explorer, the simulator, the specification, the
-//! known bugs and the report need no cfg, and ordinary tests cover them.
+//! With `default-features = false`, this crate contains only the simulator and the Raft
+//! specification. The `user-checks` feature adds `user_checks`, and `--cfg biglock_no_simulator`
+//! removes the simulator from such a build.
+//!
+//! `cargo verify` builds this crate with `--cfg biglock_loom`, in a separate target directory. Only
+//! the loom models need that flag. The explorer, the simulator, the specification, the planted bugs
+//! and the report build without it, and ordinary tests cover them.
 //!
 //! | module | content | package |
 //! |---|---|---|
@@ -15,12 +17,12 @@
 //! | [`course`] | programs from the course's lectures, as models | `biglock-models` |
 //! | [`history`] | what happened in one execution, and its diagram | `biglock-models` |
 //! | [`audit`] | loom against a brute-force search | `biglock-models` |
-//! | [`explore`] | every order of the messages between nodes | `biglock-explorer` |
+//! | [`explore`] | explicit-state model checking of message orders | `biglock-explorer` |
 //! | [`simulator`] | clusters in virtual time; the lab suite | `biglock-simulator` |
-//! | [`spec`] | the specification of Raft; the check of traces | `biglock-spec` |
+//! | [`spec`] | the Raft specification and the trace checker | `biglock-spec` |
 //! | [`report`], [`html_report`] | tables, JSON, diagrams, HTML | `biglock-verify-report` |
 //! | [`workers`] | runs searches as processes | `biglock-verify-report` |
-//! | [`bugs`] | known bugs: their pages, and planting them | this one |
+//! | [`bugs`] | the planted bugs, and the code that applies them | this one |
 //! | [`cli`] | the command line | this one |
 //! | `user_checks` | checks for programs that link Biglock | this one |
 

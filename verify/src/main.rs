@@ -19,8 +19,8 @@ fn main() -> std::process::ExitCode {
 fn main() -> std::process::ExitCode {
     eprintln!(
         "This build has no model checker: run `cargo verify`.\n\
-         If you did, the variable RUSTFLAGS or CARGO_ENCODED_RUSTFLAGS replaces \
-         `--cfg biglock_loom`. Unset it, or add that flag to it."
+         If you did, RUSTFLAGS or CARGO_ENCODED_RUSTFLAGS has overridden `--cfg biglock_loom`. \
+         Unset the variable, or add that flag to it."
     );
     std::process::ExitCode::from(2)
 }

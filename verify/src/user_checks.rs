@@ -1,5 +1,5 @@
-//! Checks for your own program around a [`Node`](biglock::Node): runs every interleaving of its
-//! threads, with the harness that checks Biglock itself.
+//! Model-checks your own code around a [`Node`](biglock::Node). A check runs your threads under
+//! loom in every interleaving, with the same harness that checks Biglock itself.
 //!
 //! `docs/check-your-code.md` explains it step by step, and `verify/examples/service` is a crate to
 //! copy from. In short:
@@ -10,16 +10,20 @@
 //!   [invariants](Scenario::invariant) and a [final check](Scenario::finally);
 //! - [`main`] runs all checks as `cargo verify` does, each in a separate process.
 //!
-//! Some properties are always checked. No thread waits for ever. The invariants of the node and of
-//! every [`Guarded`](biglock::lock::Guarded) value hold. The state machine gets the committed
-//! commands, once and in order. The specification of Raft allows each step of the node.
+//! Every check also verifies that no thread waits forever, and that the invariants of the node and
+//! of every [`Guarded`](biglock::lock::Guarded) value hold. The state machine must receive each
+//! committed command once and in order, and the Raft specification must allow each step of the
+//! node.
 //!
-//! **Explored** is every sequence in which threads get the locks: of the node, of each monitor, and
-//! of each caller's reply cell. A wait with a timeout may time out at any moment. **Not explored**
-//! are std's locks, atomics and channels: loom does not see them, so no other thread runs between
-//! two of their operations, and a thread that waits for one waits for ever. Also not explored are
-//! threads that the program spawns itself, more than four threads, real time, disks, networks, and
-//! nodes other than the leader. A [finer search](Check::strict) samples further switches.
+//! **What is explored.** The search covers every order in which the threads can acquire the node's
+//! lock, your monitors, and the oneshot channels that carry replies to callers. A wait with a
+//! timeout may time out at any moment. A [finer search](Check::strict) then samples additional
+//! context switches.
+//!
+//! **What is not explored.** Loom cannot see the locks, atomics and channels of `std`. It never
+//! switches threads between two operations on them, and a thread that blocks on one hangs. A check
+//! also does not cover threads that your program spawns itself, more than four threads, real time,
+//! disks, networks, or nodes other than the leader.
 
 mod counts;
 
@@ -50,19 +54,19 @@ use self::counts::Counts;
 /// Part of every verdict.
 const LIMITS: &str = "Not searched in any check:
   - races on the locks, atomics and channels of std, and spawned threads
-  - switches of threads, except at a request for a lock and at a wait
-  - other orders of a hash map, and separate thread-locals for each thread
+  - context switches, except where a thread requests a lock or waits
+  - other hash map orders, and separate thread-locals for each thread
   - time that passes without a timeout or `pass_time`
-  - a lost wake-up that a timeout ends, unless the wait is `wait_checked`
-  - delays of timeouts, except all by 1 ms or all by their own length
-  - a request that fails, without `depose`, `pass_time` or `Setup::silent`
+  - a lost wake-up hidden by a timeout, unless the wait is `wait_checked`
+  - late timeouts, except when all are 1 ms late or all take twice as long
+  - failed requests, unless you use `depose`, `pass_time` or `Setup::silent`
   - a node before its first commit, and the commands of another leader";
 
 /// Part of each failure in a package with thread-locals.
 const THREAD_LOCALS: &str = "Note: the cause may be `thread_local!`. All threads and executions \
     of a check share one value of it.";
 
-/// One check: what runs, which goals must be reached, and what must hold.
+/// A model check: a scenario to run, a property that must hold, and goals that must be reached.
 pub struct Check {
     model: Model,
     body: fn(&Scenario),
@@ -74,10 +78,11 @@ pub struct Check {
 static CHOSEN: OnceLock<&'static Check> = OnceLock::new();
 
 impl Check {
-    /// Creates a check with this name. `property` is one sentence. `threads` is the
-    /// number of threads, from 1 to 4, including those of the node that take part.
+    /// Creates a check. `property` says in one sentence what the check shows, and `body` sets up
+    /// the [`Scenario`] for each execution. `threads` is the number of threads, from 1 to 4,
+    /// including any node threads that run in the check (see [`Setup`]).
     ///
-    /// The name must be unique and may have letters, digits, `-` and `_`.
+    /// The name must be unique, and may contain letters, digits, `-` and `_`.
     pub const fn new(
         name: &'static str,
         property: &'static str,
@@ -101,8 +106,9 @@ impl Check {
         }
     }
 
-    /// Goals that at least one execution must reach. For example, a check whose waiting thread
-    /// never waited proves nothing.
+    /// Sets the check's goals, which are reachability assertions: the check fails unless each goal
+    /// is [reached](Scenario::reached) in at least one execution. Goals keep a check from passing
+    /// vacuously, for example because the thread that was meant to wait never did.
     pub const fn reaches(mut self, goals: &'static [&'static str]) -> Check {
         self.model.goals = goals;
         self
@@ -115,12 +121,15 @@ impl Check {
         self
     }
 
-    /// Lets the finer search fail the check, with a diagram. In that search, threads also switch
-    /// after an unlock and before a read of a `KvStore`, and a wait that a broadcast ends may last
-    /// until 1 ms before its deadline. It has a budget of executions.
+    /// Makes a failure in the finer search fail the check, with a counterexample.
     ///
-    /// Without this option, a check that fails only there holds in the searched part, and a check
-    /// with [`finds`](Check::finds) has no finer search.
+    /// The finer search runs after the other searches have passed, for a limited number of
+    /// executions. It also switches threads after an unlock and before a `KvStore` read, and it can
+    /// delay a wake-up until 1 ms before the wait's deadline.
+    ///
+    /// Without this option, a check that fails only in the finer search still passes, with the
+    /// verdict "holds in the searched part". A check with [`finds`](Check::finds) skips the finer
+    /// search unless it is strict.
     pub const fn strict(mut self) -> Check {
         self.is_strict = true;
         self
@@ -132,7 +141,7 @@ impl Check {
 struct Args {
     #[command(flatten)]
     options: Options,
-    /// Print what each execution prints, not only what a failed one does.
+    /// Show the output of every execution, not only of a failing one.
     #[arg(long, alias = "no-capture")]
     nocapture: bool,
     /// Run one check in this process. Only for this program itself.
@@ -161,13 +170,15 @@ struct Args {
     threads: usize,
 }
 
-/// Runs the checks that the arguments select. Prints a table, and then the first failed execution
-/// of each. The file `golden` has the expected number of executions of each check, so a
-/// check that shrinks by accident fails. A different count that another release of Biglock has
-/// stored is only a note.
+/// Runs the checks selected on the command line. Prints a table of results, followed by a
+/// counterexample for each check that failed.
 ///
-/// The exit status is 0 if every check was exhausted, reached its goals and holds (or failed as
-/// expected), 1 if not, and 2 if the call was wrong.
+/// The file `golden` stores each check's expected number of executions. A different count fails the
+/// check, so a search cannot shrink unnoticed. If another Biglock release stored the count, a
+/// difference only prints a note.
+///
+/// The exit status is 0 if every check completed its search, reached its goals and holds (or failed
+/// as expected). It is 1 if a check failed, and 2 for a usage error.
 pub fn main(checks: &'static [Check], golden: &str) -> ExitCode {
     let args = Args::parse();
     if let Some(name) = &args.child {
@@ -279,7 +290,7 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     }
     for name in &new {
         println!(
-            "{name} is new: no count stored; keep it with the options `{name} --exact --bless`."
+            "{name} is new: no count stored; store it with the options `{name} --exact --bless`."
         );
     }
     options.write_json(&rows)?;
@@ -377,8 +388,9 @@ fn limits(outcomes: &[Outcome]) -> String {
         (None, _) => return LIMITS.into(),
     };
     format!(
-        "{LIMITS}\nBeyond that, a finer search samples switches after an unlock and before a read \
-         of a `KvStore`, and late wake-ups. Its budget is {budget} executions."
+        "{LIMITS}\n\
+         Beyond that, a finer search samples late wake-ups, and context switches after an unlock \
+         and before a `KvStore` read. Its budget is {budget} executions."
     )
 }
 

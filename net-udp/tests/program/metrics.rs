@@ -10,7 +10,7 @@ use crate::process::{Program, until};
 fn the_documented_export_shows_a_dead_node_as_dead() {
     let cluster = Cluster::reserve(1);
     let at = &cluster.addresses[0];
-    // Not at compile time: the copy in which known bugs are planted has no pages.
+    // Not at compile time: the copy in which bugs are planted has no pages.
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring.md");
     let page = fs::read_to_string(page).expect("the page");
     let page = page.replace("\r\n", "\n");

@@ -15,7 +15,7 @@ use crate::world::{NodeSpec, Wire, World, request};
 
 /// One execution of a check: its nodes, monitors and threads, and what must hold.
 ///
-/// A clone refers to the same execution, so threads can have one.
+/// Clones refer to the same execution, so you can move one into each thread.
 #[derive(Clone)]
 pub struct Scenario {
     world: World,
@@ -56,8 +56,8 @@ const TAKEN: [&str; 7] = [
 type Invariant = Box<dyn Fn() + Send>;
 type Check = Box<dyn FnOnce() + Send>;
 
-/// Options of [`Scenario::leader`]. By default, its disk takes no time, a follower replies, and the
-/// clock does not advance.
+/// Options for [`Scenario::leader`]. By default, disk writes complete instantly, one follower
+/// replies, and the clock does not advance.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Setup {
     slow_disk: bool,
@@ -68,16 +68,18 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// The disk takes time: the node's disk thread takes part and writes the entries. By default,
-    /// the thread that has something to write writes it.
+    /// Runs the node's disk thread in the check, so that writes complete asynchronously. By
+    /// default, the thread that has data to write performs the write itself.
     pub fn slow_disk(mut self) -> Setup {
         self.slow_disk = true;
         self
     }
 
-    /// Each reply of node 2 may arrive at any later moment, and the search covers all of them. By
-    /// default, late replies get a limited search, and a check may assume that they arrive within a
-    /// timeout of 300 ms or more. The check needs no further thread for this.
+    /// Lets each reply from node 2 arrive at any later point, and searches all of those cases. This
+    /// needs no extra thread.
+    ///
+    /// By default, late replies get only a limited search, which assumes that a reply arrives
+    /// before any timeout of 300 ms or more expires.
     pub fn slow_network(mut self) -> Setup {
         self.slow_network = true;
         self
@@ -89,15 +91,16 @@ impl Setup {
         self
     }
 
-    /// The node's leader thread takes part. It gives up a proposal or a read after 300 ms, so a
-    /// check needs it if time passes. The node's clock starts at 100 ms.
+    /// Runs the node's leader thread in the check. That thread times out a proposal or read after
+    /// 300 ms, so a check that advances time needs it. The node's clock starts at 100 ms.
     pub fn upkeep(mut self) -> Setup {
         self.upkeep = true;
         self
     }
 
-    /// The node's apply thread takes part and takes snapshots ([`Node::snapshot`]). It always takes
-    /// part if the state machine is not [instant](StateMachine::is_instant).
+    /// Runs the node's apply thread in the check, so that [`Node::snapshot`] works. If the state
+    /// machine is not [instant](StateMachine::is_instant), that thread runs even without this
+    /// option.
     pub fn snapshots(mut self) -> Setup {
         self.snapshots = true;
         self
@@ -178,14 +181,16 @@ impl Scenario {
         Scenario { world, inner }
     }
 
-    /// Creates the leader: a real node with the user's state machine. It is node 1 of three, leads
-    /// term 1, and its log has only the no-op of that term. Node 2 replies immediately, in the
-    /// sending thread; node 3 never replies. So the calling thread itself commits what it proposes,
-    /// step by step, and other threads may run between any two steps. Further searches deliver the
-    /// replies later: see [`Setup::slow_network`].
+    /// Creates a real node that runs your state machine. It is node 1 of three and the leader of
+    /// term 1, and its log contains only that term's no-op entry.
+    ///
+    /// Node 2 replies immediately, on the sending thread, and node 3 never replies. A thread that
+    /// proposes a command therefore performs every step of the commit itself, and other threads may
+    /// run between any two steps. Additional searches delay the replies: see
+    /// [`Setup::slow_network`].
     ///
     /// If the state machine is not [instant](StateMachine::is_instant), the node's apply thread
-    /// takes part.
+    /// also runs in the check.
     ///
     /// A check has at most one leader.
     pub fn leader(&self, setup: Setup, machine: impl StateMachine + 'static) -> Arc<Node> {
@@ -242,13 +247,14 @@ impl Scenario {
         node
     }
 
-    /// Creates a monitor of the program, as `Monitor::new` does in production. Its clock starts at
-    /// zero, and advances when a wait times out. If the check calls
-    /// [`pass_time`](Scenario::pass_time), only that advances it. `show` describes the guarded data
-    /// in a few words, for the diagram.
+    /// Creates a monitor for your program, as `Monitor::new` does in production. `show` describes
+    /// the guarded data in a few words, for the counterexample diagram.
     ///
-    /// Each thread must start by requesting such a monitor or a node. All threads wait there until
-    /// every thread has started.
+    /// The monitor's clock starts at zero and advances when a wait times out. In a check that calls
+    /// [`pass_time`](Scenario::pass_time), only those calls advance the clock.
+    ///
+    /// The first lock that each thread requests must belong to such a monitor or to the node. The
+    /// harness holds each thread at that request until all threads have started.
     pub fn monitor<S: Guarded + Send + 'static>(
         &self,
         state: S,
@@ -260,7 +266,8 @@ impl Scenario {
         self.named_monitor("", state, show)
     }
 
-    /// The same with a name, which the diagram writes before each critical section.
+    /// Like [`monitor`](Scenario::monitor), with a name that the diagram shows before each of the
+    /// monitor's critical sections.
     pub fn named_monitor<S: Guarded + Send + 'static>(
         &self,
         name: &'static str,
@@ -275,9 +282,11 @@ impl Scenario {
         monitor
     }
 
-    /// Adds a thread. Its name must be unique and different from those of the harness and the node.
-    /// The check must have as many threads as it declares, including those of the node, and at most
-    /// four. No thread runs before all exist.
+    /// Adds a thread. No thread runs until all of them have been added.
+    ///
+    /// The name must be unique, and must not be one that the harness or the node uses. The total
+    /// number of threads, including the node's, must equal the number that the check declares,
+    /// which is at most four.
     pub fn thread(&self, name: &'static str, body: impl FnOnce(&mut Outside) + Send + 'static) {
         self.assert_unset("thread");
         assert!(
@@ -314,8 +323,8 @@ impl Scenario {
         );
     }
 
-    /// Advances the clocks of the node and of every monitor, one after the other, to this moment
-    /// after the start. This wakes the threads that sleep until then.
+    /// Advances the clocks of the node and of every monitor to `to`, one clock at a time, and wakes
+    /// the threads whose deadlines have passed. `to` is measured from the start of the execution.
     pub fn pass_time(&self, outside: &mut Outside, to: Time) {
         if let Some(wait) = patience::before_pause(to.since(Time::ZERO)) {
             wait();
@@ -326,35 +335,37 @@ impl Scenario {
         }
     }
 
-    /// Node 3 requests the vote of `node` in the next term, and so ends its leadership. From then
-    /// on, it is open whether its uncommitted proposals will be committed.
+    /// Makes `node` step down, by delivering a RequestVote for the next term from node 3. The
+    /// outcome of its uncommitted proposals is then unknown.
     pub fn depose(&self, outside: &mut Outside, node: &Node) {
         let message = self.world.assume_sent(request(3, 1, 2));
         node.internals().receive(outside, message);
     }
 
-    /// Chooses one of `options` before the threads start, for anything that the threads do not
-    /// decide. The search covers every combination.
+    /// Makes a nondeterministic choice among `options`, such as an input value. The search covers
+    /// every combination of choices. Call this before the threads start.
     pub fn choose<T>(&self, options: impl IntoIterator<Item = T>) -> T {
         self.assert_unset("choice");
         self.world.choose(options)
     }
 
-    /// Records that a goal was reached. At least one execution must reach each declared goal. A
-    /// thread that waits on a monitor or a node reaches the name of what it waits for.
+    /// Marks a goal (a reachability assertion) as reached. Each goal that the check declares must
+    /// be reached in at least one execution. Waiting on a monitor or a node automatically marks the
+    /// wait's name as reached.
     pub fn reached(&self, goal: &'static str) {
         self.world.reached(goal);
     }
 
-    /// Adds a line to the lane of this thread in the diagram.
+    /// Adds a line to this thread's column in the diagram.
     pub fn note(&self, outside: &Outside, text: &'static str) {
         self.world.note(outside.thread(), text);
     }
 
-    /// Adds an invariant that is checked whenever a thread leaves a critical section or starts to
-    /// wait, and at the end. It panics if it is broken. It must not use a monitor or a node,
-    /// because it runs while their locks are held. An invariant of the data in a single monitor
-    /// belongs in [`Guarded::check`].
+    /// Adds an invariant, which is checked whenever a thread leaves a critical section or starts to
+    /// wait, and once more at the end. `check` should panic if the invariant is violated.
+    ///
+    /// `check` must not use a monitor or a node, because it runs while their locks are held. Put an
+    /// invariant over a single monitor's data in [`Guarded::check`] instead.
     pub fn invariant(&self, check: impl Fn() + Send + 'static) {
         locked(&self.inner.invariants).push(Box::new(check));
     }

@@ -1,4 +1,4 @@
-//! Reads the catalogue of known bugs in `verify/bugs/`, one page per bug.
+//! Reads the catalogue of planted bugs in `verify/bugs/`, one page per bug.
 //!
 //! A page states where the bug comes from and what it breaks. For the program, it has the
 //! change as a diff against the real source, and the check that must find it.

@@ -40,7 +40,7 @@ impl Report {
     pub fn begin(folder: &Path, command: &str) -> Result<Report, String> {
         let wrong = |e| {
             let folder = folder.display();
-            format!("cannot create {folder}: {e}; choose a folder that exists or can be created")
+            format!("cannot create {folder}: {e}; choose a directory that exists or can be created")
         };
         fs::create_dir_all(folder).map_err(wrong)?;
         let report = Report {
@@ -50,7 +50,7 @@ impl Report {
         if page.exists() && !read(&page).is_some_and(|text| text.contains(OURS)) {
             let page = page.display();
             return Err(format!(
-                "{page} exists and is not a report: choose another folder"
+                "{page} exists and is not a report: choose another directory"
             ));
         }
         // Diagrams of an earlier run would look like those of this one. Keep all files of the user.

@@ -8,7 +8,7 @@
 //! | [`html`] | tables and diagrams as an HTML page |
 //! | `output` | the width of the screen, numbers and plurals, writable files |
 //! | [`report`] | exports `table`, `diagram` and `output` under one name |
-//! | [`catalogue`] | the pages of known bugs |
+//! | [`catalogue`] | the pages of planted bugs |
 //! | `coverage` | the sections and waits in the shipped source, and the models that reach them |
 //! | [`goal_diagrams`] | draws an execution that reaches a goal |
 //! | [`workers`] | runs searches as processes, several at a time |

@@ -33,15 +33,15 @@ const REPLACED: [(&str, &[&str]); 10] = [
 /// Which checks run, and how the results are reported.
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// Run only the checks whose name contains this.
+    /// Run only the checks whose name contains FILTER.
     pub filter: Option<String>,
-    /// Match the whole name, not a part of it.
+    /// Match the whole name instead of a substring.
     #[arg(long, requires = "filter")]
     pub exact: bool,
-    /// List the names of all checks and run none.
+    /// List the checks without running them.
     #[arg(long, conflicts_with_all = ["show", "json", "report", "bless", "jobs"])]
     pub list: bool,
-    /// Print the diagram of each expected failure too.
+    /// Also print the counterexamples of expected failures.
     #[arg(long)]
     pub show: bool,
     /// Draw an execution that reaches this goal, or list the goals.
@@ -54,7 +54,7 @@ pub struct Options {
     /// Write an HTML page with tables and diagrams to DIR/index.html.
     #[arg(long, value_name = "DIR")]
     pub report: Option<PathBuf>,
-    /// Save the counts of this run as the expected ones.
+    /// Save this run's execution counts as the expected counts.
     #[arg(long)]
     pub bless: bool,
     /// Run at most N checks at a time. Default: the number of cores.

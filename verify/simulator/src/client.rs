@@ -28,11 +28,11 @@ pub type Commands = Box<dyn FnMut(&mut Rng, u64) -> Option<Command>>;
 
 /// The behaviour of a client.
 pub struct Plan {
-    /// Its commands, numbered from 0. It ends with the first `None`.
+    /// Generates the client's commands, numbered from 0. The client stops at the first `None`.
     pub commands: Commands,
     /// The pause between two operations.
     pub think: Range<Duration>,
-    /// The share of `Get` commands that run as reads without a log entry, at any node.
+    /// The fraction of `Get` commands that are sent to any node as reads, without a log entry.
     pub reads_off_log: f64,
     /// How long it waits for a reply before it asks another node.
     pub patience: Duration,
@@ -55,13 +55,13 @@ impl Plan {
         }
     }
 
-    /// The same with these pauses.
+    /// Sets the pause between operations.
     pub fn thinking(mut self, think: Range<Duration>) -> Plan {
         self.think = think;
         self
     }
 
-    /// The same with this share of reads without a log entry.
+    /// Sets the fraction of `Get` commands that run as reads without a log entry.
     pub fn reading_off_log(mut self, share: f64) -> Plan {
         self.reads_off_log = share;
         self

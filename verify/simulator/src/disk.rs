@@ -15,12 +15,12 @@ use biglock_spec::state_disk::StateDisk;
 /// The behaviour of a disk from now on.
 #[derive(Clone, Debug)]
 pub struct DiskFaults {
-    /// How long a write and its sync take.
+    /// How long a write and its fsync take.
     pub latency: Range<Duration>,
-    /// Whether a write takes no time, as in memory. The thread that has something to write then
-    /// writes it itself.
+    /// Whether writes complete instantly, as with in-memory storage. If so, the thread that has
+    /// data to write performs the write itself.
     pub instant: bool,
-    /// No write ends before this time.
+    /// No write completes before this time.
     pub stalled_until: Time,
     /// Whether writes fail. The data of a failed write may be on the disk or not.
     pub fails: bool,
@@ -38,7 +38,7 @@ impl Default for DiskFaults {
     }
 }
 
-/// The data that survives a crash. Clones share it.
+/// A simulated disk, which holds the data that survives a crash. Clones share the data.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     contents: Arc<Mutex<Contents>>,
@@ -85,7 +85,7 @@ impl Disk {
         }
     }
 
-    /// With snapshots in files, and a log that can be read.
+    /// Makes the disk store snapshots in files and support reading the log back.
     pub fn with_files(mut self) -> Disk {
         self.files = Some(SnapshotFiles::default());
         self

@@ -1,14 +1,16 @@
-//! Simulates whole clusters in virtual time, in one thread, repeatable from one seed.
+//! Deterministic simulation of whole clusters, on one thread and in virtual time. A seed reproduces
+//! a run exactly.
 //!
-//! It runs [`NodeState`](biglock::node::NodeState): the critical sections of a real node, with the
-//! same rules, sessions and key-value store. The surroundings are simulated and faulty: a network
-//! that loses, delays, repeats and reorders messages, links that are cut in one direction, disks
-//! that stall or fail, machines that lose power during a write, and clocks that drift.
+//! The simulator runs a real node's critical sections ([`NodeState`](biglock::node::NodeState)),
+//! with the real protocol, sessions and key-value store. Everything around them is simulated and
+//! can fail. The network drops, delays, duplicates and reorders messages, and links can be cut in
+//! one direction. Disks stall or fail, machines lose power during a write, and clocks drift.
 //!
-//! After every event, the [specification](biglock_spec) judges the step of the node and its
-//! messages. The simulator checks the rest: the invariants of the node hold, every node applies the
-//! entries in order and with the same results, and no thread sleeps that has something to do. A
-//! broken property is a panic. [`ServiceTest`] runs any other state machine in the same way.
+//! After every event, the node's step and messages are checked against the
+//! [specification](biglock_spec). The simulator also checks that the node's invariants hold, that
+//! all nodes apply entries in order and with the same results, and that no thread sleeps while it
+//! has work to do. It panics on a violation. Use [`ServiceTest`] to run your own state machine in
+//! the same way.
 //!
 //! ```
 //! use std::time::Duration;
@@ -156,20 +158,20 @@ pub struct Sim {
 }
 
 impl Sim {
-    /// A cluster of `nodes` with the settings of the course's labs, with good disks and a good
+    /// Starts a cluster of `nodes` nodes with [`lab_settings`], reliable disks and a reliable
     /// network. `seed` determines all random choices.
     pub fn new(seed: u64, nodes: u64) -> Sim {
         Sim::with(seed, nodes, |_| {})
     }
 
-    /// The same with other settings.
+    /// Like [`new`](Sim::new), but `change` adjusts each node's settings.
     pub fn with(seed: u64, nodes: u64, change: impl Fn(&mut Settings)) -> Sim {
         let mut sim = Sim::of_machines(seed, nodes, DiskFaults::default(), change);
         sim.start_all();
         sim
     }
 
-    /// The same with other disks, and without starting the nodes.
+    /// Like [`with`](Sim::with), but takes the disks' behaviour and does not start the nodes.
     pub fn of_machines(
         seed: u64,
         nodes: u64,
@@ -241,7 +243,7 @@ impl Sim {
         while self.step(end) {}
     }
 
-    /// Advances the time until `done` returns true, but at most by `limit`. Returns whether it did.
+    /// Runs until `done` returns true or `limit` has elapsed. Returns whether `done` became true.
     pub fn run_until(&mut self, limit: Duration, mut done: impl FnMut(&Sim) -> bool) -> bool {
         self.record_network();
         let end = self.context.now + limit;
@@ -299,7 +301,8 @@ impl Sim {
         .expect("a machine of this name");
     }
 
-    /// A machine loses power. Data that was not synced is lost, and no caller gets a result.
+    /// Simulates a power failure. Data that was not fsynced is lost, and no pending call gets a
+    /// result.
     pub fn crash(&mut self, id: NodeId) {
         self.context.note(Ingredient::Crash, self.is_up(id));
         self.act_down(id, "crashes");
@@ -326,13 +329,13 @@ impl Sim {
         node.is_some_and(|node| node.shared.stopped().is_none())
     }
 
-    /// Sets the maximum drift, in millionths, for clocks of machines that start from now on.
+    /// Sets the maximum clock drift, in parts per million, for machines that start from now on.
     pub fn let_clocks_drift(&mut self, millionths: i64) {
         self.drift = millionths;
     }
 
-    /// Sets how long a machine's state machine takes for a job, from its next start on. `None`
-    /// means no time.
+    /// Sets how long each job of a node's state machine takes, starting with the node's next start.
+    /// With `None`, jobs complete instantly.
     pub fn set_apply_time(&mut self, id: NodeId, time: Option<Range<Duration>>) {
         if let Some(machine) = self.machines.get_mut(&id) {
             machine.apply_time = time;
@@ -344,7 +347,7 @@ impl Sim {
         &self.machines[&id].disk
     }
 
-    /// Stalls a disk: no write ends for this long.
+    /// Stalls a disk, so that no write completes for this long.
     pub fn stall_disk(&mut self, id: NodeId, time: Duration) {
         let until = self.context.now + time;
         if !time.is_zero() {
@@ -389,12 +392,12 @@ impl Sim {
         &mut self.context.network
     }
 
-    /// The messages so far.
+    /// The number and size of the messages sent so far.
     pub fn traffic(&self) -> Traffic {
         self.context.network.traffic()
     }
 
-    /// Only nodes of the same group can reach each other.
+    /// Partitions the network, so that only nodes in the same group can reach each other.
     pub fn partition(&mut self, groups: &[&[NodeId]]) {
         let ids: Vec<NodeId> = self.ids().collect();
         let together = |a: NodeId, b: NodeId| {
@@ -425,7 +428,7 @@ impl Sim {
         self.machines.keys().copied()
     }
 
-    /// The rules of a running node.
+    /// The protocol state of a node, or `None` if the node is down.
     pub fn raft(&self, id: NodeId) -> Option<&Raft> {
         let node = self.machines.get(&id)?.node.as_ref()?;
         node.shared.stopped().is_none().then_some(&node.shared.raft)
@@ -517,7 +520,7 @@ impl Sim {
         self.context.fingerprint
     }
 
-    /// The random numbers of this run, for tests that make random choices.
+    /// This run's random number generator, for tests that make random choices.
     pub fn random(&mut self) -> &mut Rng {
         &mut self.context.random
     }
@@ -606,7 +609,8 @@ impl Drop for Waiter {
     }
 }
 
-/// The settings of the labs: at most 20 heartbeats per second, and a leader within a second.
+/// The settings for the MIT 6.824 lab tests: at most 20 heartbeats per second, and a leader elected
+/// within a second.
 pub fn lab_settings(id: NodeId, members: Members) -> Settings {
     Settings {
         election_timeout_min: Duration::from_millis(250),

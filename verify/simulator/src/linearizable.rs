@@ -1,6 +1,6 @@
-//! Checks whether a key-value history is linearizable: whether the operations have an order, each
-//! at one moment between its invocation and its reply, in which a single store would give the same
-//! replies.
+//! A linearizability checker for key-value histories. A history is linearizable if each operation
+//! can be placed at one instant between its invocation and its reply, such that a single store
+//! running the operations in that order would give the same replies.
 //!
 //! The simulator and the real cluster record a [`History`]. [`check`] uses [`Command::run`] as the
 //! definition of each command.
@@ -38,8 +38,9 @@
 //! - The search first tries operations that lead to a value that a waiting reply reports, then
 //!   those that had to finish first.
 //!
-//! 5,000 operations of 20 clients on four keys take one or two states per operation. All of them on
-//! one key take about twenty, and more if they only overwrite and append: give a test several keys.
+//! For 5,000 operations from 20 clients on four keys, the search visits one or two states per
+//! operation. On a single key it visits about twenty, and more if the clients only overwrite and
+//! append. So spread a test over several keys.
 //!
 //! **The bound** is a number of states per key and not a time, so the same history always gets the
 //! same verdict. Reaching the bound is a failure, because it is unknown whether the history is
@@ -84,10 +85,9 @@ pub type History = HistoryOf<Command, Reply>;
 
 /// The operations of clients with commands `C` and replies `R`.
 ///
-/// The order of the calls defines the order of events: an operation that completes before another
-/// one is invoked was over before that one began. So record an invocation before the request is
-/// sent, and a reply after it has arrived. Share the history between threads with a mutex. The
-/// times are only for the diagram.
+/// Events are ordered by the calls to this type's methods; the timestamps are used only in the
+/// diagram. So record an invocation before sending the request, and a reply after it has arrived.
+/// Use a mutex to share the history between threads.
 #[derive(Clone, Debug)]
 pub struct HistoryOf<C, R> {
     records: Vec<Record<C, R>>,
@@ -163,8 +163,8 @@ impl<C: fmt::Debug, R: fmt::Debug> HistoryOf<C, R> {
         self.end(id, Outcome::Unknown);
     }
 
-    /// Records that the client was told that the command never has an effect. The check then relies
-    /// on that.
+    /// Records that the client was told that the command will never take effect. The check then
+    /// assumes that it did not.
     ///
     /// # Panics
     /// If the operation has already ended.
@@ -250,7 +250,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
     check_within(history, STATES)
 }
 
-/// The same with another bound.
+/// Like [`check`], but explores at most `states` states per key.
 ///
 /// # Errors
 /// As for [`check`].

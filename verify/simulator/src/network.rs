@@ -19,13 +19,13 @@ pub use narrow::NarrowLink;
 pub struct LinkFaults {
     /// The delay of each message.
     pub delay: Range<Duration>,
-    /// The share of lost requests.
+    /// The fraction of requests that are dropped.
     pub lost_requests: f64,
-    /// The share of lost replies.
+    /// The fraction of replies that are dropped.
     pub lost_replies: f64,
-    /// The share of messages that arrive twice, the second time after another delay.
+    /// The fraction of messages that are duplicated. The duplicate has its own delay.
     pub repeated: f64,
-    /// The share of late replies.
+    /// The fraction of replies that arrive late.
     pub late_replies: f64,
     /// The additional delay of late replies.
     pub late: Range<Duration>,
@@ -61,8 +61,8 @@ impl LinkFaults {
         }
     }
 
-    /// The course's "long reordering" in addition: two thirds of the replies are late by 200 to
-    /// 2,200 ms.
+    /// The unreliable network plus the course's "long reordering": two thirds of the replies are
+    /// delayed by another 200 to 2,200 ms.
     pub fn long_reordering() -> LinkFaults {
         LinkFaults {
             late_replies: 2.0 / 3.0,
@@ -105,7 +105,7 @@ pub struct Traffic {
     pub requests: u64,
     /// All messages.
     pub messages: u64,
-    /// Messages with a part of a snapshot.
+    /// Messages that carry a snapshot chunk.
     pub snapshots: u64,
     /// The size of all messages in bytes, with an estimate for headers.
     pub bytes: u64,
@@ -114,11 +114,11 @@ pub struct Traffic {
 /// The network between the nodes, and between nodes and clients.
 #[derive(Debug)]
 pub struct Network {
-    /// The behaviour of links without a setting of their own.
+    /// The default behaviour of links between nodes.
     pub weather: LinkFaults,
-    /// Links with a setting of their own: from, to.
+    /// Overrides for individual links, keyed by `(from, to)`.
     pub local_weather: BTreeMap<(NodeId, NodeId), LinkFaults>,
-    /// Links with a rate and a queue: from, to.
+    /// Links with limited bandwidth and a queue, keyed by `(from, to)`.
     pub narrow: BTreeMap<(NodeId, NodeId), NarrowLink>,
     /// The behaviour of links between clients and nodes.
     pub to_clients: LinkFaults,
@@ -132,7 +132,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// A network without cuts.
+    /// Creates a network in which every link is connected.
     pub fn new(weather: LinkFaults) -> Network {
         Network {
             to_clients: weather.clone(),
@@ -146,7 +146,7 @@ impl Network {
         }
     }
 
-    /// The messages so far.
+    /// The number and size of the messages sent so far.
     pub fn traffic(&self) -> Traffic {
         self.traffic
     }

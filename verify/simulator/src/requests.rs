@@ -27,7 +27,7 @@ impl Sim {
         self.settled(ticket, result)
     }
 
-    /// A client tells this node that it misses the leader.
+    /// Tells this node, as a client would, that the leader is not responding.
     pub fn check_leader(&mut self, id: NodeId) {
         let asks = self.raft(id).and_then(Raft::process_check_due).is_some();
         self.context.note(Ingredient::Query, asks);

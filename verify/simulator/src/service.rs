@@ -25,12 +25,13 @@ use super::chosen_seeds::chosen_seeds;
 use super::linearizable::model;
 use super::workload::{NextCommand, ServiceCall, ServiceClient, ServiceHistory};
 
-/// A test of your state machine in a simulated cluster, with partitions, crashes, snapshots and
-/// changes of the members. One seed gives one history.
+/// A deterministic simulation test for your state machine. It runs a cluster through partitions,
+/// crashes, snapshots and membership changes. The same seed always produces the same history.
 ///
-/// It fails if `apply` is not deterministic, if a snapshot omits a field, if `restore` keeps old
-/// state, or if a frozen state changes. An [invariant](ServiceTest::invariant) and a
-/// [model](ServiceTest::model) check the rules of your service.
+/// The test fails if `apply` is not deterministic, if a snapshot omits a field, if `restore` keeps
+/// old state, or if later commands change the state that `freeze` returned. Add an
+/// [invariant](ServiceTest::invariant) or a [model](ServiceTest::model) to check your service's own
+/// rules.
 ///
 /// ```no_run
 /// use biglock::{Applied, Bytes, RestoreError, StateMachine};
@@ -78,11 +79,14 @@ pub struct ServiceTest<M> {
 type Model<M> = Box<dyn Fn(&ServiceHistory, &Audit<'_, M>) -> Result<(), String>>;
 
 impl<M: StateMachine + 'static> ServiceTest<M> {
-    /// A test with 3 nodes, 3 clients, and the seeds 1 to 5 for 10 simulated seconds each.
+    /// Creates a test with 3 nodes and 3 clients, which runs seeds 1 to 5 for 10 simulated seconds
+    /// each.
     ///
-    /// `new` creates an empty state machine that shares nothing with the others. Each start of a
-    /// node calls it, and so do the checks. `workload` returns the next command of a client, of at
-    /// most 1 MiB. The client repeats it in a session until it has the reply.
+    /// `new` must create an empty state machine that shares nothing with other instances. It is
+    /// called whenever a node starts, and whenever the test needs an instance for comparison.
+    ///
+    /// `workload` returns a client's next command, of at most 1 MiB. The client retries the command
+    /// until it gets a reply, and a session deduplicates the retries.
     pub fn new<C: Into<Bytes>>(
         new: impl Fn() -> M + 'static,
         workload: impl Fn(&mut ServiceClient) -> C + 'static,
@@ -107,9 +111,9 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
         self
     }
 
-    /// Checks that the replies to the clients are linearizable. `step` gets the state of a
-    /// sequential model, a command and its reply. It changes the state as the command should, and
-    /// returns whether the reply is right.
+    /// Checks that the clients' replies are linearizable with respect to a sequential model. `step`
+    /// receives the model's state, a command and the observed reply. It must apply the command to
+    /// the state, and return whether the reply is correct.
     pub fn model<S: Clone + PartialEq + 'static>(
         mut self,
         initial: S,
@@ -135,13 +139,15 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
         self
     }
 
-    /// Sets how a failure shows a command with its reply. The default is their escaped bytes.
+    /// Sets how a failure report formats a command and its reply. The default prints their escaped
+    /// bytes.
     pub fn describe(mut self, text: impl Fn(&[u8], &[u8]) -> String + 'static) -> Self {
         self.service.describe = Box::new(text);
         self
     }
 
-    /// Sets the number of voters. One more node replaces them in turn.
+    /// Sets the number of voters. The test adds one spare node, which it uses to replace voters one
+    /// at a time.
     ///
     /// # Panics
     /// If it is zero.
@@ -161,7 +167,8 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
         self
     }
 
-    /// Sets the simulated time with faults for each seed. Then the cluster must recover.
+    /// Sets how long faults are injected for each seed, in simulated time. After that, the faults
+    /// stop and the cluster must recover.
     ///
     /// # Panics
     /// If it is zero.
@@ -171,17 +178,19 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
         self
     }
 
-    /// Sets the seeds. The environment has priority: `BIGLOCK_SEED=7` runs only that seed, and
-    /// `BIGLOCK_SEEDS=100` runs the seeds 1 to 100, and `BIGLOCK_SEEDS=101-200` the next hundred.
+    /// Sets the seeds to run. Environment variables override this: `BIGLOCK_SEED=7` runs only that
+    /// seed, `BIGLOCK_SEEDS=100` runs seeds 1 to 100, and `BIGLOCK_SEEDS=101-200` runs the next
+    /// hundred.
     pub fn seeds(mut self, seeds: RangeInclusive<u64>) -> Self {
         self.seeds = seeds;
         self
     }
 
-    /// Runs the test with each seed, and returns what happened.
+    /// Runs the test once per seed, and returns a summary of each run.
     ///
     /// # Panics
-    /// With the [`Failure`] of the first seed that fails, and as [`try_run`](Self::try_run) does.
+    /// With the [`Failure`] of the first seed that fails, and in the cases in which
+    /// [`try_run`](Self::try_run) panics.
     #[track_caller]
     pub fn run(&self) -> Vec<Summary> {
         match self.try_run() {
@@ -190,16 +199,17 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
         }
     }
 
-    /// As [`run`](Self::run), but returns the failure.
+    /// Like [`run`](Self::run), but returns a failure instead of panicking.
     ///
-    /// In the end it applies the first log again, in a later second of the real clock. So a short
-    /// test waits for up to one second.
+    /// To detect a state machine that reads the wall clock, the test finally replays the first
+    /// seed's log in a later wall-clock second. A short test may therefore wait for up to one
+    /// second.
     ///
     /// # Errors
     /// The failure of the first seed that fails.
     ///
     /// # Panics
-    /// If there is no seed, or if `BIGLOCK_SEED` or `BIGLOCK_SEEDS` has a wrong value.
+    /// If the seed range is empty, or if `BIGLOCK_SEED` or `BIGLOCK_SEEDS` is invalid.
     pub fn try_run(&self) -> Result<Vec<Summary>, Failure> {
         let seeds = chosen_seeds(self.seeds.clone());
         self.run_seeds(seeds, wait_for_the_second_after)

@@ -11,11 +11,12 @@ use super::linearizable::HistoryOf;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ServiceClient {
-    /// Its number, from 0.
+    /// The client's index, starting at 0.
     pub id: usize,
-    /// Its random numbers, which follow from the seed. Use no others.
+    /// A random number generator derived from the seed. Use no other source of randomness, or the
+    /// run will not be reproducible.
     pub random: Rng,
-    /// Its earlier commands with their replies, the latest last.
+    /// The client's earlier commands and their replies, oldest first.
     pub history: Vec<(Bytes, Bytes)>,
 }
 

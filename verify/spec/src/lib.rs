@@ -1,16 +1,16 @@
-//! The specification of Raft as plain Rust, with the same actions as `verify/spec/Raft.tla`. It
-//! checks whether it allows a step of a real node.
+//! An executable specification of Raft, with the same actions as `verify/spec/Raft.tla`. It checks
+//! that each step of a real node is one that Raft allows.
 //!
-//! [`Cluster`] is the abstract state: the state of each node, and the *ghosts*, which are sets of
-//! all facts that any message may contain. [`Cluster::step`] takes the state of a node after its
-//! next critical section. It returns the actions that explain the difference (none if nothing
-//! visible has changed), or the rule of the paper that is broken.
+//! [`Cluster`] is the abstract state. It holds each node's state and the *ghosts*: history
+//! variables that record every fact that a message may carry. [`Cluster::step`] takes a node's
+//! state after its next critical section. It returns the actions that explain the change (none if
+//! nothing visible changed), or the rule of the paper that the step violates.
 //!
-//! A ghost only grows, and an action requires only that something *is* in it. So an allowed step
-//! stays allowed when more is known.
+//! A ghost set only grows, and an action only ever requires that a fact is present. So a step that
+//! is allowed stays allowed when more facts are known.
 //!
-//! Unlike the TLA+, this form also has snapshots, changes of the members, and nodes without
-//! records.
+//! Unlike the TLA+ version, this specification also covers snapshots, membership changes, and nodes
+//! whose steps were not recorded.
 
 #![forbid(unsafe_code)]
 

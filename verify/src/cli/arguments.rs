@@ -11,10 +11,14 @@ use super::partition::Partition;
 use super::retired::FormerFlags;
 use super::task::{Selection, Task, parse_programs, parse_seeds};
 
-/// Checks the source of Biglock that ships: every interleaving of each model's threads, and every
-/// order of the messages between several nodes, within bounds.
+/// Model-checks Biglock's real source code.
 ///
-/// Without NAME it runs the default set, with NAME also the larger checks whose name contains it.
+/// A model runs a few threads under loom, which searches their interleavings. An exploration is an
+/// explicit-state search of the orders in which several nodes can receive their messages, within
+/// stated bounds.
+///
+/// Without NAME, the default checks run. With NAME, every check whose name contains NAME runs,
+/// including the larger ones.
 #[derive(Debug, Parser)]
 #[command(
     name = "cargo verify",
@@ -24,15 +28,15 @@ use super::task::{Selection, Task, parse_programs, parse_seeds};
     after_long_help = goals()
 )]
 pub(super) struct Arguments {
-    /// Run every check whose name contains this, the larger ones included.
+    /// Run every check whose name contains NAME, including the larger ones.
     name: Option<String>,
-    /// Also run the larger models and explorations, which takes many times as long.
+    /// Also run the larger models and explorations. This takes much longer.
     #[arg(long)]
     all: bool,
-    /// Also run the searches whose names end in `-deep`: a night.
+    /// Also run the searches whose names end in `-deep`. Together they take a night.
     #[arg(long)]
     deep: bool,
-    /// Run only part K of N of the searches or bugs, for example 1/4.
+    /// Split the searches or planted bugs into N parts and run only part K, for example 1/4.
     #[arg(long, global = true, value_name = "K/N")]
     pub(super) partition: Option<Partition>,
     #[command(flatten)]
@@ -50,23 +54,26 @@ pub(super) struct Arguments {
 /// The goals of the explorations, for the help. Those of the models are too many.
 fn goals() -> String {
     let goals = GOALS.join("; ");
-    format!("Goals for --draw in the orders of messages (without GOAL, it lists all):\n  {goals}")
+    format!(
+        "Goals that --draw accepts for the explorations (--draw alone lists the goals of \
+        every check):\n  {goals}"
+    )
 }
 
 /// Options of every task.
 #[derive(Debug, Args)]
 struct Output {
-    /// Match the whole name, not a part of it.
+    /// Match the whole name instead of a substring.
     #[arg(long, global = true)]
     exact: bool,
-    /// List the names, those of the larger checks included, and run nothing.
+    /// List the checks, including the larger ones, without running them.
     #[arg(long, global = true)]
     list: bool,
-    /// Print the diagram of every failure, the expected ones included.
+    /// Print the counterexample of every failure, including expected failures.
     #[arg(long, global = true)]
     show: bool,
-    /// Draw an execution that reaches this goal, for example "a split vote". Without GOAL, list the
-    /// goals of each check.
+    /// Draw an execution that reaches a goal (a reachability assertion), for example "a split
+    /// vote". Without GOAL, list the goals of each check.
     #[arg(long, global = true, value_name = "GOAL", num_args = 0..=1, default_missing_value = "")]
     draw: Option<String>,
     /// Write one row for each check to this file, as a JSON array.
@@ -78,7 +85,8 @@ struct Output {
     /// Run at most N checks at a time. Default: the number of cores.
     #[arg(long, global = true, value_name = "N", value_parser = at_once)]
     jobs: Option<usize>,
-    /// Save the counts of this run as the expected ones; with `bugs`, the course's diagrams.
+    /// Save this run's execution and state counts as the expected counts. With `bugs`, save the
+    /// diagrams of the course's bugs.
     #[arg(long, global = true, hide_short_help = true)]
     bless: bool,
 }
@@ -86,16 +94,16 @@ struct Output {
 /// Options of the tasks that run models and explorations.
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct SearchFlags {
-    /// Print a row for each check, not for each topic.
+    /// Print one row per check instead of one per topic.
     #[arg(long, global = true)]
     pub(super) full: bool,
-    /// List each critical section and wait of the shipped source with the models that reach it.
+    /// List every critical section and wait in the libraries, with the models that reach it.
     #[arg(long)]
     pub(super) coverage: bool,
     /// Run the cheapest checks first, and stop at the first failure.
     #[arg(long, global = true)]
     pub(super) fail_fast: bool,
-    /// Print what each execution prints, not only what a failed one does.
+    /// Show the output of every execution, not only of a failing one.
     #[arg(long, global = true, hide_short_help = true)]
     pub(super) nocapture: bool,
     /// Give each execution new stacks: slower, with the same result.
@@ -121,66 +129,70 @@ impl SearchFlags {
             } if !searches => ("--nocapture", "searches"),
             _ => return Ok(()),
         };
-        Err(format!("{flag} works only in a run of {needs}: remove it"))
+        Err(format!(
+            "{flag} applies only when running {needs}: remove it"
+        ))
     }
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run the programs of the lectures, and measure whether each is wrong, wasteful or good.
+    /// Check the example programs from the MIT 6.824 lectures, and classify each as wrong, wasteful
+    /// or good.
     Course {
-        /// Run only the lessons whose name contains this.
+        /// Run only the lessons whose name contains NAME.
         name: Option<String>,
         #[arg(long, hide = true)]
         deep: bool,
         #[arg(long = "ledger", hide = true)]
         by_rule: bool,
     },
-    /// Explore every order of the messages between several nodes.
+    /// Model-check the protocol: explore every message order in a small cluster, within bounds.
     Orders {
-        /// Run only the explorations whose name contains this.
+        /// Run only the explorations whose name contains NAME.
         name: Option<String>,
-        /// Also run the explorations that take a night.
+        /// Also run the `-deep` explorations. Together they take a night.
         #[arg(long)]
         deep: bool,
         #[arg(long = "ledger", hide = true)]
         by_rule: bool,
     },
-    /// Plant known bugs in a copy of the source, and fail if a check misses one.
+    /// Plant bugs in a copy of the source, one at a time, and fail if a check misses one.
     Bugs {
-        /// Plant only the bugs whose id or title contains this.
+        /// Plant only the bugs whose ID or title contains NAME.
         name: Option<String>,
-        /// Also run the other checks that the page of each bug names.
+        /// Run every check listed on a bug's page in verify/bugs, not only the cheapest.
         #[arg(long)]
         also: bool,
-        /// Plant only the bugs that a change since this commit concerns: a change of their page, of
-        /// the file to which their diff applies, or of their check. Uncommitted files count.
+        /// Plant only the bugs whose page, target file or check has changed since this commit,
+        /// including uncommitted changes.
         #[arg(long, value_name = "REV")]
         changed: Option<String>,
-        /// Plant nothing: write the diagrams in the pages again, from their saved data.
+        /// Regenerate the diagrams in verify/bugs from their saved data, without planting any bug.
         #[arg(long, conflicts_with_all = ["also", "changed"])]
         redraw: bool,
     },
-    /// Run the course's lab suite in the simulator.
+    /// Run the MIT 6.824 lab tests and Biglock's own fault tests in the deterministic simulator.
     Labs {
-        /// Run only the tests whose name contains this.
+        /// Run only the tests whose name contains NAME.
         name: Option<String>,
-        /// The seeds: a range such as 1-25, or one number.
+        /// The seeds to run: a range such as 1-25, or a single number.
         #[arg(long, value_name = "FROM-TO", value_parser = parse_seeds, default_value = "1-25")]
         seeds: RangeInclusive<u64>,
     },
-    /// Check the traces of a real cluster, written by `biglock node --trace`.
+    /// Check a real cluster's traces (from `biglock node --trace`) against the Raft specification.
     Trace {
         /// The trace files of all nodes.
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
     },
-    /// Check the checkers, and list the checks for each rule of the lock and of the paper.
+    /// Test the model checkers themselves, and list the checks that cover each locking rule and
+    /// each rule of the Raft paper.
     Audit {
         /// Only compare loom with a brute-force search on N random programs.
         #[arg(long, value_name = "N", value_parser = parse_programs)]
         programs: Option<u64>,
-        /// The seed of these programs.
+        /// The seed for generating the random programs.
         #[arg(long, value_name = "S", requires = "programs")]
         seed: Option<u64>,
     },
@@ -281,7 +293,9 @@ impl Arguments {
         self.search.check(&task, &options)?;
         let has_parts = matches!(task, Task::Search { .. } | Task::Audit | Task::Bugs { .. });
         if self.partition.is_some() && (!has_parts || options.draw.is_some()) {
-            return Err("--partition works only in a run of searches or bugs: remove it".into());
+            return Err(
+                "--partition applies only when running searches or planted bugs: remove it".into(),
+            );
         }
         Ok((task, options))
     }

@@ -9,7 +9,7 @@ use super::jobs::all_rules;
 
 /// Prints each rule with its checks.
 pub(super) fn print_rules() -> Result<(), String> {
-    layout::print("The rules of the lock and of the paper, with the checks for each:\n");
+    layout::print("The locking rules and the rules of the Raft paper, with their checks:\n");
     layout::print(&rules::listing(&all_rules()?));
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Plants known bugs and prints the results.
+//! Plants bugs and prints the results.
 
 use biglock_verify_report::catalogue::{self, Bug, Changes, Check, StoredDiagram};
 use biglock_verify_report::diagram::Diagram;
@@ -66,7 +66,7 @@ pub(super) fn redraw(options: &Options) -> Result<bool, String> {
             changed += 1;
         }
     }
-    println!("{} changed.", many(changed, "picture"));
+    println!("{} changed.", many(changed, "diagram"));
     Ok(true)
 }
 
@@ -82,12 +82,12 @@ pub(super) fn run(
         let (changes, selected) = (Changes::since(root(), revision)?, bugs.len());
         bugs.retain(|bug| changes.concern(bug, also));
         others += selected - bugs.len();
-        let all = many(selected as u64, "known bug");
+        let all = many(selected as u64, "planted bug");
         let concern = match (bugs.len(), selected) {
-            (0, 1) => "do not concern this known bug".into(),
-            (_, 1) => "concern this known bug".into(),
-            (0, _) => format!("concern none of {all}"),
-            (count, _) => format!("concern {count} of {all}"),
+            (0, 1) => "do not affect this planted bug".into(),
+            (_, 1) => "affect this planted bug".into(),
+            (0, _) => format!("affect none of {all}"),
+            (count, _) => format!("affect {count} of {all}"),
         };
         print_note(options, &format!("The changes since {revision} {concern}."));
     }
@@ -95,7 +95,7 @@ pub(super) fn run(
         let selected = bugs.len();
         bugs.retain(|bug| part.has(&bug.id));
         others += selected - bugs.len();
-        let all = many(selected as u64, "known bug");
+        let all = many(selected as u64, "planted bug");
         print_note(options, &format!("{part} has {} of {all}.", bugs.len()));
     }
     if options.list {
@@ -188,7 +188,7 @@ pub(super) fn run(
         print_results(&rows, draws);
     }
     if options.bless && !bugs.iter().all(|bug| bug.is_of_course(root())) {
-        layout::print("Only the pages of the course store a picture; --show prints the others.");
+        layout::print("Diagrams are stored only for the course's bugs; --show prints the others.");
     }
     let passed = rows.iter().all(BugRow::passed);
     options.write_json(&rows)?;
@@ -268,7 +268,10 @@ fn print_failure(bug: &Bug, row: &BugRow, also: bool) {
     layout::print(&if row.finds {
         format!("\n{id} was not found: {message}")
     } else {
-        format!("\n{id}: {check} found it, but its page states that it does not: {message}")
+        format!(
+            "\n{id}: {check} found it, but the bug's page says that this check misses it: \
+            {message}"
+        )
     });
     let also = if also { " --also" } else { "" };
     layout::print(&format!(

@@ -77,7 +77,7 @@ pub fn run(options: &Options, seeds: RangeInclusive<u64>) -> Result<bool, String
         let all: Vec<&str> = ALL.iter().map(|test| test.name).collect();
         let why = options.nothing(&all);
         return Err(format!(
-            "no test of the lab suite{why} `cargo verify labs --list` lists all tests."
+            "no simulator test{why} `cargo verify labs --list` lists all tests."
         ));
     }
     if options.list {
@@ -151,7 +151,7 @@ fn list_failures(ran: &Ran) -> String {
             0 => return None,
             1 => ("seed", ""),
             2..MAX_FAILURES => ("seeds", ""),
-            _ => ("seeds", "; it got no further seed"),
+            _ => ("seeds", "; its remaining seeds were skipped"),
         };
         let (name, seeds) = (test.name, seeds.join(", "));
         Some(format!("{name} failed with {word} {seeds}{rest}\n"))

@@ -27,7 +27,7 @@ impl Names {
     fn read() -> Names {
         Names {
             counts: read("verify/data/models.golden") + &read("verify/data/orders.golden"),
-            bugs: catalogue::read(&root()).expect("the known bugs"),
+            bugs: catalogue::read(&root()).expect("the planted bugs"),
         }
     }
 

@@ -54,11 +54,11 @@ impl FormerFlags {
     pub(super) fn task(self, has_size: bool) -> Result<Option<Task>, &'static str> {
         if self.task_count() > 1 {
             return Err(
-                "--bugs, --trace, --differential and --seeds exclude each other: use only one",
+                "--bugs, --trace, --differential and --seeds are mutually exclusive: use only one",
             );
         }
         if self.also && !self.bugs {
-            return Err("--also works only with known bugs: `cargo verify bugs --also`");
+            return Err("--also works only with planted bugs: `cargo verify bugs --also`");
         }
         if self.seed.is_some() && self.differential.is_none() {
             return Err(

@@ -297,10 +297,10 @@ fn generated_pairs(rows: &[ModelRow]) -> Option<String> {
     let all = Vec::from_iter(JOBS.iter().filter(|job| job.declared.topic == Topic::Pairs));
     let has_run = |job: &&&Job| rows.iter().any(|row| row.name == job.row.name);
     let ran = all.iter().filter(has_run).count();
-    let omitted = many((all.len() - ran) as u64, "further model");
+    let omitted = many((all.len() - ran) as u64, "other model");
     let text = format!(
-        "The models above include {ran} for pairs of operations. This run omits {omitted} \
-         of that kind."
+        "The models above include {ran} for pairs of operations. This run skips {omitted} of that \
+         kind."
     );
     (1..all.len()).contains(&ran).then_some(text)
 }
@@ -310,14 +310,14 @@ fn no_model(options: &Options) -> String {
     let names: Vec<&str> = all_names().collect();
     if let Some(deep) = all_names().find(|name| rules::is_deep(name) && options.want(name)) {
         return format!(
-            "{deep} takes very long, so only its whole name or `--deep` selects it: \
-             `cargo verify {deep}`"
+            "{deep} takes a very long time, so only its full name or `--deep` selects it: `cargo \
+             verify {deep}`"
         );
     }
     let labs = lab::ALL.iter().map(|test| test.name);
     let mut labs = labs.chain(lab::RETIRED.iter().map(|(former, _)| *former));
     if let Some(name) = labs.find(|name| options.want(name)) {
-        return format!("{name} is a test of the lab suite: `cargo verify labs {name}` runs it.");
+        return format!("{name} is a simulator test: `cargo verify labs {name}` runs it.");
     }
     let bugs = catalogue::read(root()).unwrap_or_default();
     let is_bug = |bug: &&Bug| {
@@ -327,7 +327,7 @@ fn no_model(options: &Options) -> String {
             .is_some_and(|id| bug.id.eq_ignore_ascii_case(id))
     };
     if let Some(Bug { id, .. }) = bugs.iter().find(is_bug) {
-        return format!("{id} is a known bug: `cargo verify bugs {id} --exact` plants it.");
+        return format!("{id} is a planted bug: `cargo verify bugs {id} --exact` plants it.");
     }
     let why = options.nothing(&names);
     format!("no model{why} `cargo verify --list` lists all models.")

@@ -25,7 +25,7 @@ pub(super) enum Selection {
     Checkers,
 }
 
-/// Options of a run of known bugs.
+/// Options of a run of planted bugs.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct BugFlags {
     /// Whether to run the other checks that their pages name, too.
@@ -44,12 +44,12 @@ pub(super) enum Task {
         /// Whether to print the results by rule, too.
         by_rule: bool,
     },
-    /// Plant known bugs.
+    /// Plant bugs.
     Bugs {
         /// The options that apply besides the common ones.
         flags: BugFlags,
     },
-    /// Write the diagrams in the pages of known bugs again.
+    /// Write the diagrams in the pages of planted bugs again.
     Redraw,
     /// Run the lab suite with these seeds.
     Labs(RangeInclusive<u64>),
@@ -120,9 +120,9 @@ impl Task {
                 ("--draw", &["--show", "--json", "--bless", "--ledger"])
             }
             Task::Search { .. } => return Ok(()),
-            Task::Audit => ("the check of the checkers", &["--draw"]),
+            Task::Audit => ("the audit", &["--draw"]),
             Task::Bugs { flags } if flags.also => ("--also", &["--draw", "--bless"]),
-            Task::Bugs { .. } => ("the search for known bugs", &["--draw"]),
+            Task::Bugs { .. } => ("the search for planted bugs", &["--draw"]),
             Task::Redraw => (
                 "--redraw",
                 &[
@@ -134,7 +134,7 @@ impl Task {
                 &["--show", "--draw", "--report", "--bless"],
             ),
             Task::Trace(_) => (
-                "the check of traces",
+                "the trace check",
                 &[
                     "--list", "--show", "--draw", "--json", "--report", "--bless", "--jobs",
                     "a name",

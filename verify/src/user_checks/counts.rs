@@ -81,7 +81,7 @@ impl Counts {
         (changed > 0).then(|| {
             format!(
                 "Note: another release stored different counts for {}; `--bless` stores the \
-                 present ones.",
+                 current ones.",
                 many(changed, "check")
             )
         })

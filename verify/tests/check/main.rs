@@ -206,7 +206,7 @@ mod trials {
         }
     }
 
-    /// `cargo verify` without a name finds each known bug of its kinds.
+    /// `cargo verify` without a name finds each planted bug of its kinds.
     fn bugs() -> Tried {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let mut others = cli::declared();

@@ -28,7 +28,7 @@ pub const LESSONS: &[Lesson] = &[
         "two leaders of term 2",
         |world| elect(world, |_, _| true),
     )
-    .lecture("The lock was free during the call, so check again what was true before."),
+    .lecture("The lock was released during the call, so recheck your assumptions."),
     RULES.flawed(
         "course-ballot-role-only",
         "a vote counts if the server is still a candidate, but it is one in a later term",
@@ -58,7 +58,7 @@ pub const LESSONS: &[Lesson] = &[
             });
         },
     )
-    .lecture("Best check both: the server is still a candidate, and still in the same term."),
+    .lecture("It is best to check both: the server is still a candidate, in the same term."),
 ];
 
 const GOALS: &[&str] = &["a leader of term 1", "a leader of term 2", "a late vote"];

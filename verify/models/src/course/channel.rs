@@ -43,7 +43,7 @@ pub const LESSONS: &[Lesson] = &[
         "? still waits for an item",
         |world| pipe(world, 0, &["consumer"], false),
     )
-    .lecture("A consumer that receives until the end never ends if no sender closes the channel."),
+    .lecture("A consumer that drains a channel blocks forever unless a sender closes the channel."),
     RULES.lesson(
         "course-channel-closed",
         "the sender closes the channel: the consumer gets all items in order, and then the end",

@@ -32,7 +32,7 @@ pub const LESSONS: &[Lesson] = &[
         "course-effort-put",
         |world| store(world, Server::insert),
     )
-    .lecture("Best effort is enough for reads, and for requests that do nothing when repeated."),
+    .lecture("Best effort is enough for reads, and for any other request that is idempotent."),
 ];
 
 #[derive(Clone, PartialEq, Default)]

@@ -43,7 +43,7 @@ pub const LESSONS: &[Lesson] = &[
         "course-replies-forgotten",
         |world| add(world, Server::keep_number),
     )
-    .lecture("Each request tells up to which number the client has all replies, as TCP does."),
+    .lecture("Each request carries a cumulative ack of the client's replies, as in TCP."),
 ];
 
 /// Adds a number to the sum. The reply is the sum.

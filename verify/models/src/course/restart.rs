@@ -46,7 +46,7 @@ pub const LESSONS: &[Lesson] = &[
             |world| serve(world, Server::refuse_earlier),
         )
         .lecture(
-            "Go never repeats a call: without a reply, the client gets an error and must decide.",
+            "Go never retries a call: without a reply, the client gets an error and must decide.",
         ),
 ];
 

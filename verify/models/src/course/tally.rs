@@ -42,7 +42,7 @@ pub const LESSONS: &[Lesson] = &[
         "waste: the candidate learns the result late",
         |world| count(world, with_lock, with_sleep),
     )
-    .lecture("A sleep between two looks works, but a number like 50 ms is a sign of a better way."),
+    .lecture("Polling with a sleep works, but a magic number like 50 ms hints at a better design."),
     RULES.lesson(
         "course-tally-condvar",
         "the candidate sleeps on a condition variable, and each vote wakes it",

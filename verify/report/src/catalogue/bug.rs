@@ -1,4 +1,4 @@
-//! One known bug, as its page describes it.
+//! One planted bug, as its page describes it.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io, iter};
@@ -8,7 +8,7 @@ use super::check::Check;
 use super::source::Source;
 use super::stored_diagram::{StoredDiagram, with_diagram, without_diagram};
 
-/// One known bug.
+/// One planted bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bug {
     /// Its id, such as K2.

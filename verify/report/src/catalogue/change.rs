@@ -1,4 +1,4 @@
-//! Applies the diff of a known bug wherever its removed lines are. Each edit has a place of its
+//! Applies the diff of a planted bug wherever its removed lines are. Each edit has a place of its
 //! own. The paths and line numbers of the diff are only for readers.
 //!
 //! An edit is a run of changed lines. Its place may be in any Rust file or manifest under `core`,

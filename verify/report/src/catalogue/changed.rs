@@ -143,7 +143,7 @@ impl Git<'_> {
         } else {
             Err(format!(
                 "--changed needs a git repository, but `git {}` failed in {}: {}. Use a clone, or \
-                 select bugs by name in place of --changed",
+                 select bugs by name instead of --changed",
                 arguments[0],
                 self.root.display(),
                 String::from_utf8_lossy(&output.stderr).trim()
@@ -157,7 +157,7 @@ impl Git<'_> {
         output.map_err(|e| {
             format!(
                 "--changed needs git, which did not start: {e}. Install git, or select bugs by \
-                 name in place of --changed"
+                 name instead of --changed"
             )
         })
     }

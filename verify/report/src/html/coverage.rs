@@ -20,7 +20,7 @@ pub(super) fn sites_and_samples(rows: &[ModelRow]) -> Markup {
         @if let Some(row) = rows.iter().find(|row| row.level == "coverage") {
             h2 { "Coverage" }
             p {
-                "In the shipped source, the models of this run reach " (row.sizes) ". "
+                "In the library source, this run's models reach " (row.sizes) ". "
                 code { "cargo verify --coverage" } " lists them."
             }
         }
@@ -41,8 +41,9 @@ pub(super) fn by_rule(rows: &[ModelRow], scope: &Scope) -> Markup {
         @if !entries.is_empty() {
             h2 id="rules" { "Results by rule" }
             p {
-                (markdown(&rules::summary(&entries), true)) ". The file " code { "verify/data/rules.json" } " has the rules, and each model names those that it checks. The numbers are from this run. \
-                 Tests and planted bugs run separately: " code { "cargo test" } ", " code { "cargo verify bugs" } "."
+                (markdown(&rules::summary(&entries), true)) ". The file " code { "verify/data/rules.json" } " defines \
+                    the rules, and each model declares which ones it checks. The numbers are from \
+                    this run. Tests and planted bugs run separately: " code { "cargo test" } ", " code { "cargo verify bugs" } "."
             }
             @for entry in &entries { (rule(entry, scope)) }
         }
@@ -71,7 +72,7 @@ fn rule(entry: &Entry<'_>, scope: &Scope) -> Markup {
                 }
             }
             @if !entry.rule.bugs.is_empty() {
-                p { "Known bugs that break this rule, which the checks must find: " (known_bugs::named(&entry.rule.bugs, scope)) "." }
+                p { "Planted bugs that break this rule, which the checks must find: " (known_bugs::named(&entry.rule.bugs, scope)) "." }
             }
             @if !entry.rule.tests.is_empty() {
                 p { "Tests: "
@@ -132,7 +133,7 @@ pub(super) fn unchecked(rows: &[ModelRow], scope: &Scope) -> Markup {
             }
             @if !scope.rules.is_empty() {
                 li {
-                    "Whether the checks still find the known bugs. "
+                    "Whether the checks still find the planted bugs. "
                     code { "cargo verify bugs" } " plants all of them."
                 }
                 li { "Ordinary tests. The results by rule list them, but only " code { "cargo test" } " runs them." }
@@ -143,8 +144,8 @@ pub(super) fn unchecked(rows: &[ModelRow], scope: &Scope) -> Markup {
             (list(&limits.no_check_covers))
             h3 { "Not covered in the model checker" }
             p {
-                "A comparison with a brute-force search covers the locks, waits and broadcasts of loom. These parts are not compared, \
-                 and Biglock does not use them:"
+                "Loom's locks, waits and broadcasts are validated against a brute-force search. \
+                 The following parts of loom are not validated, and Biglock does not use them:"
             }
             (list(&limits.loom_not_compared))
         }

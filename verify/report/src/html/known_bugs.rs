@@ -1,4 +1,4 @@
-//! The known bugs on the page of a run of models, as their pages describe them. This run does not
+//! The planted bugs on the page of a run of models, as their pages describe them. This run does not
 //! plant them.
 
 use maud::{Markup, html};
@@ -15,19 +15,22 @@ pub(super) fn drawing(bug: &Bug) -> Option<&Diagram> {
     bug.picture.as_ref()?.drawing.as_ref()
 }
 
-/// All known bugs, if there are any.
+/// All planted bugs, if there are any.
 pub(super) fn all(rows: &[ModelRow], scope: &Scope) -> Markup {
     let drawn = scope.bugs.iter().filter(|bug| drawing(bug).is_some());
     let drawn = drawn.count();
     html! {
         @if !scope.bugs.is_empty() {
-            h2 id="catalogue" { "Known bugs" }
+            h2 id="catalogue" { "Planted bugs" }
             p {
-                (many(scope.bugs.len() as u64, "bug")) " from real systems or from the development of Biglock. Each can be planted in the real source, \
-                 and a check must find it. "
+                (many(scope.bugs.len() as u64, "bug")) " taken from real systems or from \
+                    Biglock's development. These are not open defects: each is a patch that is \
+                    applied to a copy of the source, to test that a check finds it. "
                 b { "The results below were saved earlier and are not from this run. " }
                 code { "cargo verify bugs" } " plants all bugs and fails if a check misses one. "
-                (drawn) " bugs of the course have a stored diagram: the first execution that failed. For the others, the page names the command that shows it."
+                (drawn) " bugs from the course have a stored counterexample, which is the first \
+                    execution that failed. Each of the others lists the command that shows its \
+                    failure."
             }
             @for bug in &scope.bugs { (article(bug, rows)) }
         }
@@ -47,7 +50,7 @@ fn article(bug: &Bug, rows: &[ModelRow]) -> Markup {
     entry(bug, [id, id], false, short, found_by, happens)
 }
 
-/// One known bug, folded behind its title. `short` follows the title, `found_by` names the checks,
+/// One bug, folded behind its title. `short` follows the title, `found_by` names the checks,
 /// `happens` shows the diagram.
 pub(super) fn entry(
     bug: &Bug,

@@ -30,7 +30,7 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
         p.quiet {
             "Written by " code { (scope.command) } ". "
             @if !scope.rules.is_empty() { a href="#rules" { "Results by rule" } ". " }
-            @if !scope.bugs.is_empty() { a href="#catalogue" { "Known bugs, with diagrams" } ". " }
+            @if !scope.bugs.is_empty() { a href="#catalogue" { "Planted bugs, with diagrams" } ". " }
             a href="#unchecked" { "What was not checked" } "."
         }
         @if !failed.is_empty() {
@@ -38,10 +38,11 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
             @for row in failed { (failure(row)) }
         }
         @if !several.is_empty() {
-            h2 { "Interleavings of threads" }
+            h2 { "Thread interleavings" }
             p {
-                (what_runs(&several)) " Exhausted means that the checker itself reported a complete search without any bound, \
-                 and that every goal was reached. The numbers of executions are stored in "
+                (what_runs(&several)) " Exhausted means that loom reported a complete search \
+                    without any bound, and that every goal (reachability assertion) was reached. \
+                    The expected execution counts are stored in "
                 code { (scope.golden) } "."
             }
             (model_table(&several))
@@ -61,10 +62,12 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
             (model_table(&one))
         }
         @if !explored.is_empty() {
-            h2 { "Orders of messages" }
+            h2 { "Message orders" }
             p {
-                "In each exploration several nodes send messages over a network that loses, repeats and reorders them. \
-                 Exhausted means that no unvisited state is left within the bounds of the row. Beyond them nothing is known."
+                "Each exploration is an explicit-state search of a small cluster whose network \
+                 drops, duplicates and reorders messages. Exhausted means that every reachable \
+                 state within the row's bounds was visited. It says nothing about states beyond \
+                 those bounds."
             }
             (model_table(&explored))
         }
@@ -76,7 +79,8 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
         }
         @if !found.is_empty() {
             h2 { "Broken on purpose" }
-            p { "These programs of the course and comparisons of the checker are wrong or wasteful on purpose, and the expected failure was found." }
+            p { "These course examples and checker self-tests are deliberately wrong or wasteful, \
+                and each one failed as expected." }
             @for row in found { (was_found(row)) }
         }
         (coverage::by_rule(rows, scope))
@@ -94,12 +98,13 @@ fn what_runs(models: &[&ModelRow]) -> &'static str {
             "Each model runs threads of the real node in every order in which they can take its locks."
         }
         all if all == models.len() => {
-            "Each model is a program of the course, which runs in every order in which its threads can take the lock. \
-             It has no node, but uses the lock of a node."
+            "Each model is an example program from the course, run in every order in which its \
+             threads can take the lock. It uses Biglock's lock, but no Raft node."
         }
         _ => {
-            "Each model runs threads of the real node in every order in which they can take its locks. The models named \
-             course- are programs of the course: they have no node, but use the same lock."
+            "Each model runs threads of the real node in every order in which they can take its \
+             locks. The models named course- are example programs from the course, which use the \
+             same lock but no Raft node."
         }
     }
 }
@@ -136,7 +141,7 @@ fn lead(rows: &[ModelRow], models: &[&ModelRow], explored: &[&ModelRow], scope: 
                 "Every model of threads that ran was exhausted without bounds. "
             }
             @if whole && !explored.is_empty() {
-                "The explorations of messages were exhausted within their stated bounds. "
+                "The explorations of message orders were exhausted within their stated bounds. "
             }
             @for sentence in summary::of_threads(models, "model", "") { (sentence) " " }
             @if !explored.is_empty() {

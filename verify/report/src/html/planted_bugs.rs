@@ -36,21 +36,22 @@ pub(super) fn page(bugs: &[Bug], rows: &[BugRow], scope: &Scope) -> String {
             @if !missed.is_empty() {
                 strong.wrong { "Not found: " (linked(&missed)) ". " }
             }
-            (found) " of " (that_were_found(rows.len())) ". A check that found none of these would prove nothing by passing. \
-             A check that finds them may still miss others."
+            (found) " of " (that_were_found(rows.len())) ". Planted bugs show that the checks are \
+                able to fail. The checks may still miss other bugs."
         }
         p.quiet { (not_run(scope)) }
         p.quiet { "Written by " code { (scope.command) } "." }
         p {
-            "Each bug comes from a real system or from the development of Biglock. It was planted in a copy of the source, and \
-             the copy was compiled and checked. A search stops at the first failure, so none of these was exhausted. The cheapest check \
-             that the page of the bug names was run; " code { "--also" } " runs the others, too."
+            "Each bug comes from a real system or from the development of Biglock. It was planted \
+             in a copy of the source, and the copy was compiled and checked. A search stops at \
+             the first failure, so none of these was exhausted. By default, only the cheapest \
+             check listed for each bug runs; " code { "--also" } " runs the others, too."
         }
         @for ((id, row), bug) in all().zip(bugs) {
             (article(id, row, bug, rows.len() <= FEW))
         }
     };
-    whole("Biglock: known bugs", body)
+    whole("Biglock: planted bugs", body)
 }
 
 fn article(id: &str, row: &BugRow, bug: &Bug, open: bool) -> Markup {

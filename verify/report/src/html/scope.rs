@@ -23,7 +23,7 @@ pub struct Scope {
     pub gone: Vec<String>,
     /// The rules that the models check. Empty for the checks of a user's program.
     pub rules: Vec<Rule>,
-    /// The known bugs with their pages. Empty for the checks of a user's program.
+    /// The planted bugs with their pages. Empty for the checks of a user's program.
     pub bugs: Vec<Bug>,
     /// The file with the expected counts.
     pub golden: String,

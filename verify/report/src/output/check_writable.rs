@@ -17,7 +17,7 @@ pub fn try_to_write(path: &Path) -> Result<(), String> {
     match tried {
         Ok(_) => Ok(()),
         Err(e) => Err(format!(
-            "cannot write {}: {e}; choose a file in an existing, writable folder",
+            "cannot write {}: {e}; choose a file in an existing, writable directory",
             path.display()
         )),
     }

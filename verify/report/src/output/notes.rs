@@ -26,7 +26,7 @@ pub fn of_this_process() -> Vec<String> {
         )
     });
     let ignored =
-        |name| format!("Note: {name} is ignored, because no variable may limit a search.");
+        |name| format!("Note: {name} is ignored, because the environment must not limit a search.");
     off.chain(loom_variables().into_iter().map(ignored))
         .collect()
 }

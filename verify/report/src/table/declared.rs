@@ -44,7 +44,7 @@ impl Topic {
             Topic::Elections => "elections",
             Topic::Commits => "commits and reads",
             Topic::Snapshots => "snapshots",
-            Topic::Members => "members and transfers",
+            Topic::Members => "membership and transfers",
             Topic::Shutdown => "start and shutdown",
             Topic::Sessions => "sessions and limits",
             Topic::Storage => "storage",
@@ -53,7 +53,7 @@ impl Topic {
             Topic::Other => "other models",
             Topic::Orders => "message orders",
             Topic::Simulator => "simulator",
-            Topic::Course => "programs of the course",
+            Topic::Course => "course examples",
             Topic::Checker => "the checker itself",
         }
     }

@@ -1,6 +1,6 @@
 //! The checks for each rule of the lock and of the paper, and the results of this run by rule.
 //!
-//! `verify/data/rules.json` has the text, the known bugs and the tests of each rule. A model or an
+//! `verify/data/rules.json` has the text, planted bugs and tests of each rule. A model or an
 //! exploration names its rules itself.
 
 use std::fmt::Write;
@@ -40,7 +40,7 @@ pub struct Rule {
     /// Explorations of message orders.
     #[serde(skip)]
     pub explorations: Vec<String>,
-    /// Known bugs that break the rule.
+    /// Planted bugs that break the rule.
     #[serde(default)]
     pub bugs: Vec<String>,
     /// Files with ordinary tests.
@@ -211,7 +211,7 @@ pub fn listing(rules: &[Rule]) -> String {
         let lists = [
             ("models", models),
             ("explorations", explorations),
-            ("known bugs", bugs),
+            ("planted bugs", bugs),
             ("tests", tests),
         ];
         for (what, names) in lists.into_iter().filter(|(_, names)| !names.is_empty()) {

@@ -3,18 +3,18 @@
 use std::fmt;
 use std::time::Duration;
 
-/// What happened in a run that passed. Equal seeds give equal summaries.
+/// Statistics of a run that passed. The same seed always gives the same summary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
     /// The seed.
     pub seed: u64,
-    /// A hash of the times of all events, the receivers of all messages, and all commands and
-    /// replies. It may change with the release of Biglock.
+    /// A hash of all event times, message recipients, commands and replies. It may change between
+    /// Biglock releases.
     pub fingerprint: u64,
-    /// The simulated time, with the recovery.
+    /// The simulated duration, including the recovery after the faults.
     pub duration: Duration,
-    /// The commands that got a reply.
+    /// The number of commands that got a reply.
     pub commands: u64,
     /// How often the network was partitioned.
     pub partitions: u64,
@@ -22,19 +22,19 @@ pub struct Summary {
     pub crashes: u64,
     /// How often a node restored a snapshot.
     pub restores: u64,
-    /// The committed changes of the members.
+    /// The number of committed membership changes.
     pub member_changes: u64,
 }
 
-/// A failed run. It is displayed with its last events, and with the command that repeats it.
+/// A failed run. Its `Display` output includes the last events and a command that reproduces it.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Failure {
     /// The seed.
     pub seed: u64,
-    /// The mistake in the first line, and then the commands that led to it.
+    /// What went wrong, on the first line, followed by the commands that led to it.
     pub message: String,
-    /// The last events of each node.
+    /// A text diagram of each node's last events.
     pub picture: String,
     /// The name of the test function, if it is known.
     pub(super) test: Option<String>,

@@ -35,7 +35,7 @@ fn every_rule_has_checks_and_they_exist() {
         );
         assert!(
             !rule.bugs.is_empty() || !rule.tests.is_empty(),
-            "{id} has no known bug or test"
+            "{id} has no planted bug or test"
         );
         for bug in &rule.bugs {
             assert!(
@@ -67,7 +67,7 @@ fn every_bug_and_every_test_of_the_paper_stands_for_a_rule() {
     }
 }
 
-/// The rule "a" with a known bug, and the rule "b".
+/// The rule "a" with a planted bug, and the rule "b".
 const TWO: &str = r#"[{"id": "a", "rule": "first", "source": "x.", "bugs": ["K1"]},
     {"id": "b", "rule": "second", "source": "y.", "tests": ["x.rs"]}]"#;
 
