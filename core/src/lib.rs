@@ -2,30 +2,31 @@
 //!
 //! # Where to start
 //!
-//! [`Node::start`] takes a [`Config`] and a value for each of three traits:
+//! [`Node::start`] takes a [`Config`] and an implementation of each of three traits:
 //!
-//! | trait | purpose | for tests | for machines |
+//! | trait | purpose | for tests | for production |
 //! |---|---|---|---|
-//! | [`Storage`] | loads, and writes one batch durably | [`MemoryStorage`] | [`DiskStorage`] |
+//! | [`Storage`] | persists term, vote, log and snapshot | [`MemoryStorage`] | [`DiskStorage`] |
 //! | [`Transport`] | sends messages, and may lose some | [`LocalNetwork`] | `UdpTransport` |
 //! | [`StateMachine`] | applies commands, takes snapshots | [`kv::KvStore`] | yours |
 //!
 //! Then call [`Node::propose`] on the leader, and [`Node::read_barrier`] before a read on any node.
 //!
-//! The page of each trait has an example, and links the types that an implementation needs.
-//! With [`typed`], the state and its commands are serde types, and the compiler checks each call.
-//! [`contract`] tests a storage, a transport or a state on disk of your own.
+//! Each trait's page has an example and links to the types that an implementation needs. With
+//! [`typed`], the state and its commands are serde types instead of bytes, so the compiler checks
+//! each call. [`contract`] has conformance tests for your own storage, transport or on-disk state
+//! machine.
 //!
-//! This page lists what most programs need. The errors and the parts of a status are in [`node`].
-//! The common types of [`node`], [`raft`], [`storage`] and [`transport`] also have a short path,
-//! such as `biglock::ProposeError`.
+//! The common types of [`node`], [`raft`], [`storage`], [`transport`] and [`lock`] are
+//! [re-exported](#reexports) at the crate root, so you can write `biglock::ProposeError` instead of
+//! `biglock::node::ProposeError`.
 //!
 //! # Reading the source
 //!
-//! This package has the node and its threads, in [`node`]. It re-exports the protocol ([`raft`]),
-//! the [`lock`] and the [`storage`], which are packages of their own and must not use it.
-//! [`locking`] describes which thread waits for what, and which thread wakes it. `ARCHITECTURE.md`
-//! in the repository has the reading order.
+//! This package implements the node and its threads in [`node`]. It re-exports the protocol
+//! ([`raft`]), the [`lock`] and the [`storage`], which are separate packages that do not depend on
+//! the node. [`locking`] describes which thread waits for what, and which thread wakes it.
+//! `ARCHITECTURE.md` in the repository suggests a reading order.
 
 #![forbid(unsafe_code)]
 
@@ -56,8 +57,8 @@ pub use {
     transport::{LocalNetwork, Transport},
 };
 
-// These have their pages in the modules, so that the front page stays short.
-#[doc(hidden)]
+// The front page lists these as re-exports, and links to their pages in the modules.
+#[doc(no_inline)]
 pub use {
     lock::{Activity, Clock, Outside, ThreadActivity},
     node::{
