@@ -1,8 +1,8 @@
 //! Backups of a running cluster, for any state machine.
 //!
 //! [`Node::backup`](crate::Node::backup) returns the bytes of a backup, [`save`] writes them to a
-//! file, and [`restore`] begins a new cluster from them. None of them holds the state in memory,
-//! unless the storage does.
+//! file, and [`restore`] bootstraps a new cluster from them. None of them holds the state in
+//! memory, unless the storage does.
 //!
 //! ```
 //! use std::fs::File;

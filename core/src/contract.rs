@@ -1,13 +1,13 @@
-//! Tests an implementation of your own against its contract. Call the check in a `#[test]`.
+//! Conformance tests for your own storage, transport or state machine. Call them from a `#[test]`.
 //!
 //! | for | call |
 //! |---|---|
-//! | a [`Storage`](crate::Storage) | [`check_storage`], and perhaps [`check_large_indexes`] |
+//! | a [`Storage`](crate::Storage) | [`check_storage`], and optionally [`check_large_indexes`] |
 //! | a [`Transport`](crate::Transport) | [`check_transport`] |
-//! | a [state on disk](crate::StateMachine#a-state-on-disk) | [`check_state_on_disk`] |
+//! | an [on-disk state machine](crate::StateMachine#a-state-on-disk) | [`check_state_on_disk`] |
 //!
-//! A cluster can run for a long time on a wrong implementation. For example, a storage that forgets
-//! votes does harm only if its node restarts during an election.
+//! A cluster can run for a long time on a faulty implementation. For example, a storage that
+//! forgets votes does harm only if its node restarts during an election.
 
 mod late_drop;
 mod samples;

@@ -67,15 +67,17 @@ impl KvStore {
         KvStore::default()
     }
 
-    /// The value of a key on this node. It may be outdated: call
+    /// The value of a key on this node. It may be stale: call
     /// [`Node::read_barrier`](crate::Node::read_barrier) first.
     pub fn get(&self, key: &str) -> Option<Bytes> {
         self.read().get(key).cloned()
     }
 
-    /// A page of the keys on this node that begin with `prefix`, in the order of their bytes. It
-    /// has the keys behind `after`: at most `limit` of them and about a megabyte, but at least one
-    /// if there is one. It may be outdated, as the result of [`get`](KvStore::get).
+    /// Returns one page of this node's keys that start with `prefix` and sort after `after`, in
+    /// byte order.
+    ///
+    /// A page holds at most `limit` keys and about a megabyte, but always at least one key if any
+    /// match. Like [`get`](KvStore::get), this may return stale data.
     ///
     /// ```
     /// # let store = biglock::kv::KvStore::new();
@@ -154,7 +156,8 @@ impl StateMachine for KvStore {
         Box::new(Frozen(Some(self.state().clone())))
     }
 
-    /// Replaces all keys at the end. Changes nothing if the snapshot is damaged or cannot be read.
+    /// Replaces all keys once the whole snapshot has been read. Changes nothing if the snapshot is
+    /// damaged or cannot be read.
     fn restore_from(&mut self, snapshot: &mut dyn Read) -> Result<(), RestoreError> {
         let new = snapshot::read(snapshot)?;
         let old = std::mem::replace(&mut *self.state(), new);
@@ -195,9 +198,9 @@ const MAX_PAGE_BYTES: usize = 1 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyPage {
-    /// The keys, in the order of their bytes.
+    /// The keys, in byte order.
     pub keys: Vec<String>,
-    /// Whether further keys have the prefix.
+    /// Whether more keys with this prefix follow.
     pub has_more: bool,
 }
 

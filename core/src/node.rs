@@ -1,8 +1,9 @@
 //! A running node: the lock and the threads around the protocol.
 //!
-//! [`Raft`](crate::raft::Raft) decides, but it cannot wait, send or write. A node keeps it behind
-//! one lock, and a fixed number of threads do the rest. Programs use [`Node`]. A transport that
-//! also serves clients uses [`NodeThreads`] and [`Responder`].
+//! [`Raft`](crate::raft::Raft) is a sans-I/O state machine: it makes the decisions, but cannot
+//! wait, send or write. A node keeps it behind one lock, and a fixed number of threads do the I/O.
+//! Applications use [`Node`]. A transport that also serves clients uses [`NodeThreads`] and
+//! [`Responder`].
 //!
 //! Each thread repeats the same steps:
 //!
@@ -17,16 +18,16 @@
 //! |---|---|---|
 //! | `state/` | **under the lock** | the shared state, and the body of each critical section |
 //! | `threads/` | outside it | the loop of each thread, one per file |
-//! | `handle/` | outside it | the methods of [`Node`], in the threads of the user |
-//! | `work/` | outside it | what a section hands to its thread: messages, jobs, replies |
+//! | `handle/` | outside it | the methods of [`Node`], which run on the caller's thread |
+//! | `work/` | outside it | the output of a critical section: messages, jobs, replies |
 //! | `observe/` | on both sides | status, metrics, log and traces |
 //! | `state_machine.rs`, `transport.rs` | outside it | the traits that a node calls |
 //!
-//! Code outside the lock takes it only for the closure that it passes to `enter` or `run_section`.
+//! A thread holds the lock only while it runs a closure passed to `enter` or `run_section`.
 //!
-//! [`locking`](crate::locking) has the rules of the lock, each wait, and the sections that end it.
-//! `ARCHITECTURE.md` in the repository has the reading order, which follows an election and a
-//! command through the node and the protocol.
+//! [`locking`](crate::locking) lists the locking rules, every wait, and the critical sections that
+//! end each wait. `ARCHITECTURE.md` in the repository suggests a reading order, which follows an
+//! election and a command through the node and the protocol.
 
 mod config;
 mod error;

@@ -1,5 +1,4 @@
-//! How messages leave a node and arrive at it: the trait [`Transport`], and a network between the
-//! nodes of one process.
+//! Message delivery between nodes: the [`Transport`] trait, and an in-process network.
 
 mod local;
 mod terms;

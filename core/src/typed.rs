@@ -43,51 +43,60 @@
 //!
 //! # The encoding
 //!
-//! The bytes are those of [`codec`](crate::codec), and contain no names. So it cannot decode a type
-//! with `#[serde(flatten)]`, `untagged`, `tag` or `skip_serializing_if`, nor a `serde_json::Value`.
-//! [`encode`] refuses a command that it cannot decode again.
+//! Values are encoded with [`codec`](crate::codec), which is not self-describing. It therefore
+//! cannot decode a `serde_json::Value`, or types that use `#[serde(flatten)]`, `untagged`, `tag` or
+//! `skip_serializing_if`. [`encode`] rejects a command that it cannot decode again.
 //!
-//! A node skips bytes that are no command: the state stays as it is, the node logs a warning, and
-//! the caller gets [`TypedError::Undecodable`]. All nodes with the same command type skip the same
-//! entries. **A node also skips a variant that only a later version of your program knows**, so a
-//! new variant must have no effect until all nodes know it; the manual shows how.
+//! A node skips an entry that does not decode as a command: the state stays as it is, the node logs
+//! a warning, and the caller gets [`TypedError::Undecodable`]. All nodes with the same command type
+//! skip the same entries. **A node also skips a variant that only a later version of your program
+//! knows**, so a new variant must have no effect until all nodes know it; the manual shows how.
 //!
-//! Avoid two kinds of types in commands and queries of untrusted clients, because decoding them can
-//! end the process. A recursive type uses the stack for each level. Some collections, but not those
-//! of std, reserve memory for any length that the bytes announce.
+//! If clients are untrusted, avoid two kinds of types in commands and queries, because decoding
+//! them can abort the process. A recursive type can overflow the stack. Some collections outside
+//! std preallocate memory for whatever length the input claims.
 //!
 //! # Changed types
 //!
-//! **Do not change the fields of a command, or the order of its variants**: the log contains
-//! commands with the former ones. Test that fixed bytes decode to the expected values, as the manual
+//! **Do not change the fields of a command, or the order of its variants**: the log still contains
+//! commands in the old encoding. Test that fixed bytes decode to the expected values, as the manual
 //! and the example `kv_udp` of `biglock-udp` do.
 //!
-//! As a second line of defence, a node with a [`DiskStorage`](crate::DiskStorage) notes which
-//! commands it has decoded, and stops if one of them fails after a restart. Bytes from a wrong
-//! client never stop it. This covers [`Typed`], and a state machine that calls [`apply`]. It misses
-//! bytes that still decode. In these cases, the node may only skip the command and warn:
+//! As a second line of defence, a node with [`DiskStorage`](crate::DiskStorage) records which log
+//! entries it has decoded in the file `commands.biglock`. If one of them no longer decodes after a
+//! restart, the type must have changed, and the node stops. Invalid bytes from a client never
+//! decoded in the first place, so they never stop the node. This protects [`Typed`] and any state
+//! machine that calls [`apply`].
+//!
+//! The check cannot detect a change after which the old bytes still decode. In the following cases,
+//! the node may also just skip the command and log a warning:
 //!
 //! - A variant is unknown, or your own `Deserialize` or a `try_from` refuses the value.
-//! - This node has not run the command, or only under Biglock 0.3.4 or earlier.
-//! - The storage is your own, unless it has an identity and `WithSnapshotFiles`.
-//! - The command has become shorter, and now ends with a small number. `#[serde(other)]` reads that
-//!   number, or a `Deserialize` that maps many numbers to one value.
-//! - The command has become shorter, and cannot be encoded, like a variant with `skip_serializing`.
-//! - A power failure or a failing disk has cost the latest notes, which are not synced.
-//! - Only some values fail, as after a change from bytes to text, and the process was killed.
-//! - The log has more than 128 skipped commands, and the state is on disk or only some values fail.
+//! - This node has never applied the command, or only under Biglock 0.3.4 or earlier.
+//! - You use a custom storage, unless it has an identity and is wrapped in `WithSnapshotFiles`.
+//! - The new type reads fewer bytes, and the last thing it reads is a small integer that goes to
+//!   `#[serde(other)]`, or to a `Deserialize` that maps many integers to one value.
+//! - The new type reads fewer bytes, and the decoded command cannot be encoded again, for example
+//!   because its variant has `skip_serializing`.
+//! - The latest records were lost to a power failure or disk fault, since the file is not fsynced.
+//! - Only some values fail to decode, as after a change from bytes to text, and the process was
+//!   killed.
+//! - The log has more than 128 skipped commands, and either the state is on disk or only some
+//!   values fail to decode.
 //!
-//! Going back to an earlier version can stop a node in two cases. Delete `commands.biglock` in its
-//! folder then, and the node skips the commands of the later version:
+//! Rolling your program back to an older version can stop a node in the two cases below. To
+//! recover, delete `commands.biglock` from the data directory. The node then skips the newer
+//! version's commands.
 //!
-//! - The later version had changed a type without being stopped, and has run new commands.
-//! - The earlier version takes a later variant with fields for its `#[serde(other)]`, and the
-//!   command continues after that variant, with another field or an element of a list.
+//! - The newer version changed a type without triggering the check, and has applied new commands.
+//! - The newer version added a variant with fields, the older version decodes it as
+//!   `#[serde(other)]`, and another field or list element follows that variant in the command.
 //!
-//! The node writes its notes rarely for a state in memory, and after each batch for one on disk. For
-//! them, it calls the `Serialize` of each command. If a noted command has bytes left over, the node
-//! decodes and encodes it again with higher numbers at its end, and runs none of these values. So
-//! `Serialize` and `Deserialize` should not panic.
+//! The file is written rarely for an in-memory state machine, and after every batch for an on-disk
+//! one. To maintain it, the node serializes every command. If a recorded command decodes with bytes
+//! left over, the node also decodes and encodes copies that end in larger integers, to detect
+//! `#[serde(other)]`. These copies are never applied, but `Serialize` and `Deserialize` should not
+//! panic on them.
 
 mod catch_all;
 mod encoding;

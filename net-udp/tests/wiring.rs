@@ -170,7 +170,7 @@ fn another_id_or_cluster_number_is_named() {
 fn a_local_network_for_each_node_is_named() {
     let warnings = Warnings::begin();
     let node = one_of_two(1, LocalNetwork::new().transport(1));
-    warnings.expect(&["a `LocalNetwork` of its own"], || campaign([node]));
+    warnings.expect(&["alone on its `LocalNetwork`"], || campaign([node]));
     let network = LocalNetwork::new();
     warnings.expect(&[], || campaign([one_of_two(1, network.transport(1))]));
 }

@@ -47,7 +47,7 @@ fn an_impossible_value_is_named_with_a_remedy() {
         ("--election-timeout-min-ms 0", "make it at most half"),
         (
             "--election-timeout-max-ms 100",
-            "is longer than the longest",
+            "is longer than the maximum",
         ),
         ("--heartbeat-ms 0", "the heartbeat is zero"),
         ("--heartbeat-ms 100", "make it at most half"),

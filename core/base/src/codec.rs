@@ -4,19 +4,19 @@
 //! declaration:
 //!
 //! - numbers have a fixed width and network byte order,
-//! - an enum is the number of the variant (4 bytes) and its fields,
+//! - an enum is its variant index (4 bytes) followed by its fields,
 //! - an option is one byte, 0 or 1, and the value,
 //! - a list, map, string or byte string is its length (8 bytes) and its elements.
 //!
 //! So a change to a type changes the format. Code that stores or sends data must write a version
-//! number first. The public types of Biglock keep their bytes, and later releases decode them.
+//! number first. The encoding of Biglock's public types is stable, so later releases can decode it.
 //!
 //! # Batches of release 0.1.0
 //!
-//! A `Batch` of release 0.1.0 has fewer fields. The functions here decode it, also
-//! within another value: they try the current layout first, then the former one. A current batch
-//! that is cut off one byte after its `snapshot` field equals a former batch without entries, so a
-//! storage must detect an incomplete write by a length or a checksum of its own.
+//! In release 0.1.0, `Batch` had fewer fields. These functions still decode such a batch, even
+//! nested in another value, by trying the current layout first and then the old one. A current
+//! batch that is truncated one byte after its `snapshot` field looks like a valid old batch without
+//! entries. A storage must therefore detect torn writes with its own length or checksum.
 //!
 //! # bincode
 //!
@@ -60,7 +60,7 @@ pub enum Malformed {
     /// There are bytes after the value.
     #[error("it has trailing bytes")]
     Trailing,
-    /// The input is invalid, or announces more data than the limit.
+    /// The input is invalid, or declares a length above the limit.
     #[error("it is malformed")]
     Nonsense,
 }
@@ -103,8 +103,8 @@ pub fn encode_into<T: Serialize>(value: &T, buffer: &mut [u8]) -> Result<usize, 
     encode_into_slice(value, buffer, CONFIG).map_err(|_| TooLong)
 }
 
-/// Decodes a value from all of `bytes`. The source must be trusted not to announce more data than
-/// it contains, such as a record on disk with a valid checksum, or a log entry. Types that borrow
+/// Decodes a value from all of `bytes`. The source must be trusted not to declare more data than it
+/// contains, such as a record on disk with a valid checksum, or a log entry. Types that borrow
 /// (`&str`, `&[u8]`) allocate nothing, so for them the source need not be trusted.
 ///
 /// # Errors
@@ -123,7 +123,7 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Malformed> {
     })
 }
 
-/// Decodes a value from an untrusted source. If the data announces more than `LIMIT` bytes, this
+/// Decodes a value from an untrusted source. If the data declares more than `LIMIT` bytes, this
 /// fails before it allocates memory for them.
 ///
 /// # Errors

@@ -8,7 +8,7 @@ use biglock_base::Time;
 
 use super::sync::model_time;
 
-/// The source of a node's time: the monotonic clock of the machine, or a clock that a test sets.
+/// The source of a node's time: the system's monotonic clock, or a clock that a test sets.
 #[derive(Clone, Debug)]
 pub struct Clock(Source);
 
@@ -115,8 +115,8 @@ impl Clock {
         }
     }
 
-    /// Whether the clock counts while the machine is suspended. That of Linux, Android and the
-    /// systems of Apple does. A lease (`biglock::Config::lease`) needs it.
+    /// Whether the clock keeps counting while the machine is suspended, as it does on Linux,
+    /// Android and Apple systems. Leases (`biglock::Config::lease`) require this.
     pub fn counts_suspension(&self) -> bool {
         self.is_manual() || machine::COUNTS_SUSPENSION
     }

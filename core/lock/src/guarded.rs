@@ -4,13 +4,12 @@ use biglock_base::Time;
 
 /// A state that a [`Monitor`](super::Monitor) can guard.
 pub trait Guarded {
-    /// The part of the state that waiting threads observe. The monitor broadcasts exactly when it
-    /// has changed.
+    /// A small copy of the parts of the state that waiting threads depend on. The monitor compares
+    /// digests before and after a critical section to decide whether to wake those threads.
     type Digest: PartialEq;
 
-    /// The kinds of waiting threads. Each kind waits for certain changes, and has its own
-    /// condition variable on the one lock. A thread that wakes without need delays every thread
-    /// that wants the lock after it.
+    /// The kinds of waiting threads. Each kind waits for certain changes, and has its own condition
+    /// variable on the one lock. This avoids needless wake-ups, which add contention on the lock.
     type Audience: Copy + PartialEq + 'static;
 
     /// All kinds of waiting threads.
@@ -26,35 +25,35 @@ pub trait Guarded {
         None
     }
 
-    /// Whether such a waiter can observe the difference between two unequal digests. If so, the
-    /// monitor broadcasts to its kind. Returning `true` without need costs a wake-up; returning
-    /// `false` by mistake loses one. The default is `true`.
+    /// Whether the change between two different digests matters to this kind of waiter. If so, the
+    /// monitor wakes all waiters of that kind. A needless `true` costs a spurious wake-up, whereas
+    /// a wrong `false` causes a lost wake-up. The default is `true`.
     fn concerns(_: Self::Audience, _before: &Self::Digest, _now: &Self::Digest) -> bool {
         true
     }
 
-    /// The next time at which the passing of time changes something for such a waiter. If it moves
-    /// closer while a thread sleeps until later, the monitor broadcasts to that thread's kind.
+    /// The next deadline for this kind of waiter. If the deadline moves earlier than the time that
+    /// a sleeping thread would wake, the monitor wakes all waiters of that kind.
     fn alarm(&self, _: Self::Audience) -> Option<Time> {
         None
     }
 
-    /// Whether the change for which such a thread waits is expected within some microseconds. The
+    /// Whether the event that this kind of waiter needs is expected within a few microseconds. The
     /// thread then spins for a moment before it sleeps. The default is `false`.
     fn is_due_soon(&self, _: Self::Audience) -> bool {
         false
     }
 
-    /// Checks the invariants. `before` is the digest from the start of the section. Called whenever
-    /// a thread leaves the section or waits in it.
+    /// Checks the invariants. `before` is the digest from the start of the critical section. Called
+    /// whenever a thread leaves the section or waits in it.
     ///
     /// # Errors
-    /// A sentence that names the broken invariant. The section then panics, and the monitor calls
-    /// [`give_up`](Guarded::give_up).
+    /// A description of the broken invariant. The critical section then panics, and the monitor
+    /// calls [`give_up`](Guarded::give_up).
     fn check(&self, before: &Self::Digest) -> Result<(), String>;
 
-    /// Called when `section` panicked or broke an invariant. The state may be inconsistent from now
-    /// on, and every waiting thread must be released.
+    /// Called when the critical section `section` panicked or broke an invariant. The state may be
+    /// inconsistent from now on, and every waiting thread must be released.
     fn give_up(&mut self, section: &'static str);
 }
 
@@ -63,8 +62,8 @@ pub trait Guarded {
 pub enum WaitState<R> {
     /// The condition holds; the wait ends.
     Ready(R),
-    /// The condition does not hold. The thread checks it again after the next broadcast, and at
-    /// this time at the latest.
+    /// The condition does not hold. The thread checks it again after the next broadcast, or at the
+    /// given time at the latest.
     NotBefore(Option<Time>),
 }
 

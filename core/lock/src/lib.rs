@@ -1,9 +1,10 @@
-//! **When** something may happen: the one big lock, and the only access to it.
+//! The big lock: a monitor that guards shared state and decides which threads to wake.
 //!
 //! This package knows nothing about Raft. [`Monitor`] owns the shared state and its condition
-//! variables, and [`Guarded`] is what it needs to know about that state. [`Outside`] is a thread's
-//! permission to block, which entering the monitor borrows. [`Clock`] is the source of time. The
-//! rules that these types enforce are in `biglock::locking`.
+//! variables, and the state implements [`Guarded`]. [`Outside`] is a token that a thread needs for
+//! any blocking operation. Entering the monitor borrows that token, so blocking under the lock does
+//! not compile. [`Clock`] is the source of time. `biglock::locking` describes the rules that these
+//! types enforce.
 
 #![forbid(unsafe_code)]
 

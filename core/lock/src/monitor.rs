@@ -72,7 +72,7 @@ impl<S: Guarded> Sleeper<S> {
 }
 
 impl<S: Guarded> Monitor<S> {
-    /// A monitor that uses the monotonic clock of the machine.
+    /// A monitor that uses the system's monotonic clock.
     pub fn new(state: S) -> Monitor<S> {
         Monitor::with_clock(state, Clock::monotonic())
     }
@@ -106,7 +106,8 @@ impl<S: Guarded> Monitor<S> {
     /// sentence "the thread holds the lock to ...".
     ///
     /// # Panics
-    /// If an invariant is broken. The monitor gives up first, and wakes every waiting thread.
+    /// If an invariant is broken. The monitor first calls [`Guarded::give_up`] and wakes every
+    /// waiting thread.
     #[track_caller]
     pub fn enter<R>(
         &self,
@@ -176,11 +177,11 @@ impl<S: Guarded> Monitor<S> {
         result
     }
 
-    /// Moves a manual clock forward to `to`, and wakes the threads whose time has come, as a timer
-    /// would.
+    /// Moves a manual clock forward to `to`, and wakes the threads whose deadlines have passed, as
+    /// a timer would.
     ///
     /// # Panics
-    /// If the clock is the machine's own.
+    /// If the clock is not a manual one.
     pub fn tick(&self, outside: &mut Outside, to: Time) {
         assert!(
             self.clock.is_manual(),
@@ -242,7 +243,8 @@ impl<S: Guarded> Monitor<S> {
     }
 }
 
-/// The state while the lock is held. Threads can wait only from here.
+/// Access to the state within a critical section. This is the only place from which a thread can
+/// wait on the monitor.
 pub struct Section<'a, S: Guarded> {
     guard: MutexGuard<'a, Held<S>>,
     monitor: &'a Monitor<S>,
@@ -286,10 +288,13 @@ impl<S: Guarded> Section<'_, S> {
         self.wait_in_loop(kind, what, predicate, || None)
     }
 
-    /// As [`wait_until`](Section::wait_until), for a predicate that only reads the state and the
-    /// time. In debug builds and models, every thread that releases the lock evaluates it too, and
-    /// panics if this thread would sleep while it is true. So a lost wake-up fails in the section
-    /// that loses it, even if a timeout or a later broadcast would end the wait.
+    /// Like [`wait_until`](Section::wait_until), for a predicate that only reads the state and the
+    /// time.
+    ///
+    /// In debug builds and model checks, every thread that releases the lock also evaluates the
+    /// predicate, and panics if this thread would sleep while it is true. So a lost wake-up fails
+    /// in the critical section that causes it, even if a timeout or a later broadcast would end the
+    /// wait.
     #[track_caller]
     pub fn wait_checked<R>(
         &mut self,

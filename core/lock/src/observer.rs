@@ -38,13 +38,14 @@ pub enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Activity {
-    /// It waits for the lock, for the section of this name.
+    /// The thread is waiting for the lock, to enter the named critical section.
     WantsLock(&'static str),
-    /// It holds the lock, in the section of this name.
+    /// The thread holds the lock, in the named critical section.
     Inside(&'static str),
-    /// It sleeps on a condition variable until this has happened.
+    /// The thread is waiting on a condition variable for the named event.
     WaitsFor(&'static str),
-    /// It left the section of this name, and does without the lock what that section requested.
+    /// The thread has left the named critical section, and is doing the resulting work without the
+    /// lock.
     OutsideAfter(&'static str),
 }
 

@@ -15,11 +15,11 @@ use biglock_base::Time;
 use super::sync::{Condvar, Mutex, report_await};
 use super::{Clock, Outside, opaque_debug};
 
-/// The half of the thread that answers. If it is dropped, the wait ends without an answer.
+/// The sending half of a oneshot channel. Dropping it wakes the receiver without a value.
 pub struct Promise<T>(Option<Arc<Cell<T>>>);
 
-/// The half of the thread that waits. It is also a future, which returns `None` if the other half
-/// was dropped.
+/// The receiving half of a oneshot channel. It is also a future, which resolves to `None` if the
+/// sender was dropped.
 pub struct OneshotReceiver<T>(Arc<Cell<T>>);
 
 opaque_debug!(Promise<T> where T);
@@ -42,7 +42,7 @@ enum Content<T> {
     Closed,
 }
 
-/// Creates a cell, and returns both halves.
+/// Creates a oneshot channel.
 pub fn promise<T>() -> (Promise<T>, OneshotReceiver<T>) {
     let cell = Arc::new(Cell {
         content: Mutex::new(Content::Empty { waited_for: false }),
@@ -52,7 +52,7 @@ pub fn promise<T>() -> (Promise<T>, OneshotReceiver<T>) {
 }
 
 impl<T> Promise<T> {
-    /// Stores the answer and wakes the waiting thread.
+    /// Sends the value and wakes the receiver.
     pub fn fulfill(mut self, _: &Outside, value: T) {
         if let Some(cell) = self.0.take() {
             cell.fill(Content::Filled(value));
@@ -91,7 +91,7 @@ impl<T> Cell<T> {
 }
 
 impl<T> OneshotReceiver<T> {
-    /// Waits for the answer. Returns `None` if the other half was dropped.
+    /// Waits for the value. Returns `None` if the sender was dropped.
     pub fn wait(self, _: &Outside) -> Option<T> {
         report_await(false);
         let mut former = None;
@@ -107,11 +107,11 @@ impl<T> OneshotReceiver<T> {
         }
     }
 
-    /// Waits for the answer for at most `timeout` of the machine's time. Returns `None` if the
-    /// other half was dropped.
+    /// Waits for the value for at most `timeout` of real time. Returns `None` if the sender was
+    /// dropped.
     ///
     /// # Errors
-    /// This half, if the time is up. It can be used to wait again.
+    /// On timeout, returns the receiver so that you can wait again.
     pub fn wait_for(self, _: &Outside, timeout: Duration) -> Result<Option<T>, OneshotReceiver<T>> {
         report_await(true);
         let by = Time::ZERO + timeout;

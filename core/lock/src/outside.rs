@@ -4,12 +4,11 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A thread's permission for operations that may block: sending, syncing a disk, sleeping, logging,
-/// and calling the user's code.
+/// A token that proves a thread is outside the lock. It is required for anything that may block:
+/// sending, fsync, sleeping, logging, and calling user code.
 ///
 /// Every such operation takes `&Outside`, and [`Monitor::enter`] borrows it as `&mut`. A thread
-/// that holds the lock therefore cannot lend its permission: blocking under the lock does not
-/// compile.
+/// that holds the lock therefore cannot use its token: blocking under the lock does not compile.
 ///
 /// ```compile_fail,E0502
 /// use biglock::lock::{Monitor, Outside};
@@ -33,7 +32,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// });
 /// ```
 ///
-/// Instead, return the value from the section and send it afterwards:
+/// Instead, return the value from the critical section and send it afterwards:
 ///
 /// ```
 /// # use biglock::lock::{Monitor, Outside, Guarded};
@@ -56,8 +55,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// send(&outside, votes);
 /// ```
 ///
-/// The same error prevents writing to the disk in a section, sleeping in it, and entering a second
-/// time, which would deadlock:
+/// The same error prevents writing to the disk in a critical section, sleeping in it, and entering
+/// a second time, which would deadlock:
 ///
 /// ```compile_fail,E0502
 /// # use biglock::lock::{Monitor, Outside, Guarded};
@@ -118,10 +117,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// });
 /// ```
 ///
-/// A thread claims its permission once, at its start, and passes it on as `&mut`. Nothing prevents
-/// code from claiming a second one while the first is lent. This is the one gap in the rule. It is
-/// easy to search for, and the model checker finds its consequences (the known bugs K1, K11 and K12
-/// use it).
+/// A thread claims its token once, when it starts, and passes it on as `&mut`. The one loophole is
+/// that code can claim a second token while the first is borrowed. Such a call is easy to search
+/// for, and the model checker finds its consequences (see the planted bugs K1, K11 and K12).
 ///
 /// [`Monitor::enter`]: super::Monitor::enter
 #[derive(Debug)]
@@ -143,9 +141,10 @@ pub(crate) struct Thread {
 }
 
 impl Outside {
-    /// The permission of the current thread, which gets this name. A thread claims it at its start.
-    /// An async task cannot keep it across an `await`, so it claims one for each call. A monitor
-    /// lists the name among its [threads](super::Monitor::threads) until the permission is dropped.
+    /// Creates the token for the current thread, under the given name. Call it when the thread
+    /// starts. An async task cannot hold a token across an `await`, so it claims one for each call.
+    /// A monitor lists the name among its [threads](super::Monitor::threads) until the token is
+    /// dropped.
     #[inline]
     pub fn claim(thread: &'static str) -> Outside {
         Outside::new(thread, Some(Arc::new(())))

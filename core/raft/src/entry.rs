@@ -35,8 +35,8 @@ pub struct Entry {
 
 /// The content of an entry.
 ///
-/// This enum gets no further variants, so a `match` on it stays complete. The protocol grows by
-/// [state versions](StateVersion#how-the-protocol-grows).
+/// This enum will never gain variants, so an exhaustive `match` keeps compiling. The protocol
+/// evolves through [state versions](StateVersion#how-the-protocol-grows).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Payload {
     /// Nothing: "each leader commits a blank no-op entry at the start of its term" (section 8).
@@ -48,7 +48,7 @@ pub enum Payload {
     Session(Box<SessionRequest>),
     /// The members of the cluster from this entry on (dissertation, 4.1).
     Members(Members),
-    /// The version of the rules of the replicated state from this entry on.
+    /// The state version that applies from this entry on.
     StateVersion(StateVersion),
     /// The identity of the cluster from this entry on.
     Registry(Box<Registry>),

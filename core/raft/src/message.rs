@@ -32,8 +32,8 @@ pub struct Message {
 /// A node that knows its cluster wraps requests and replies in [`Body::Addressed`]. A transport
 /// that treats kinds of messages differently matches on [`Body::inner`].
 ///
-/// This enum gets no further variants, so a `match` on it stays complete. The protocol grows by
-/// [state versions](crate::StateVersion#how-the-protocol-grows).
+/// This enum will never gain variants, so an exhaustive `match` keeps compiling. The protocol
+/// evolves through [state versions](crate::StateVersion#how-the-protocol-grows).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body {
     /// Asks whether the receiver would vote for the sender in the next term (dissertation, 9.6).
@@ -101,34 +101,34 @@ pub enum Body {
         beat: HeartbeatRound,
     },
     /// Asks the receiver to start an election immediately, for a leadership transfer (dissertation,
-    /// 3.10). From a node that does not lead, it offers the receiver the slot to succeed a leader
-    /// that has failed.
+    /// 3.10). After a leader fails, a follower whose log is behind also sends this to pass its turn
+    /// to campaign to the receiver.
     TimeoutNow,
     /// Asks the leader for a read index (dissertation, 6.4).
     ReadIndex {
-        /// The number of the read. Later reads of the same node have higher numbers. The highest
-        /// numbers are [questions of a leader](crate::StateVersion#how-the-protocol-grows).
+        /// The read's ID. Later reads of the same node have higher IDs. The highest IDs are
+        /// reserved for [the leader's queries](crate::StateVersion#how-the-protocol-grows).
         read: u64,
     },
     /// The answer to [`Body::ReadIndex`].
     ReadIndexReply {
-        /// The number of the read.
+        /// The read's ID.
         read: u64,
         /// The read index for this read and all earlier ones: a state that includes this entry is
         /// recent enough. `None` if the sender does not lead.
         index: Option<u64>,
     },
-    /// A request for the node with this data folder, or a reply for a node of this cluster. Other
-    /// nodes refuse it.
+    /// An envelope that restricts who may accept a message. A request names the receiver's data
+    /// directory, and a reply names its cluster. Any other node rejects the message.
     Addressed {
-        /// The cluster and the folder.
+        /// The expected cluster and data directory.
         to: ExpectedIdentity,
-        /// The request or reply, which has no address of its own.
+        /// The wrapped request or reply, which is never itself `Addressed`.
         #[serde(deserialize_with = "biglock_base::codec::read_once")]
         request: Box<Body>,
     },
-    /// Names the cluster and the data folder of the sender: the answer to a question, and to a
-    /// request for another folder.
+    /// Identifies the sender's cluster and data directory. Sent when a peer asks for them, or when
+    /// a request was addressed to a different directory.
     Introduction(Introduction),
 }
 
@@ -140,8 +140,9 @@ pub enum Body {
 pub struct HeartbeatRound {
     /// The number of the round, unique within the term.
     pub round: u64,
-    /// When this message was sent, by the leader's clock. The reply returns it; if the leader
-    /// relies on a promise that ends with a restart of the follower, the highest bit is set.
+    /// When this message was sent, by the leader's clock. The reply echoes it. The follower sets
+    /// the highest bit if the leader's lease relies on a promise not to vote that the follower
+    /// would forget in a restart.
     pub sent: Time,
 }
 
@@ -245,7 +246,7 @@ impl Body {
         }
     }
 
-    /// As [`inner`](Body::inner), to change it.
+    /// The mutable version of [`inner`](Body::inner).
     pub fn inner_mut(&mut self) -> &mut Body {
         match self {
             Body::Addressed { request, .. } => request,
@@ -286,7 +287,7 @@ pub enum VoteResult {
     /// The vote is refused, and the candidate is no longer a member of the cluster. Nodes of
     /// release 0.1.0 cannot decode this answer. They ask again, as if it was lost.
     Removed {
-        /// The index from which on the committed members do not include the candidate.
+        /// The log index from which the committed membership excludes the candidate.
         since: u64,
     },
 }

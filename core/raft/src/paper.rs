@@ -1,6 +1,13 @@
 //! Raft as the paper and the dissertation describe it. The [page of this package](crate) lists the
-//! files. Two optimisations of Biglock are part of these rules: vote requests may leave during the
-//! candidate's write, and short messages wait for a near reply.
+//! files. This code also contains some of Biglock's own optimisations:
+//!
+//! - A candidate may send its vote requests while it is still writing its own vote.
+//! - A leader batches small messages when it expects the follower's reply soon.
+//! - Election timeouts get wider and longer after failed elections (`reset_deadline`).
+//! - A pre-vote that the failure detector started early cannot be won until the leader has had time
+//!   to object (`held_until`).
+//! - A node that has just voted refuses other pre-votes, which protects the likely winner
+//!   (`awaits_winner`).
 //!
 //! A call of `events::…` leads to the extensions, and a first reading can skip it. If it returns
 //! a value, its comment names the usual one.

@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 use biglock_base::Time;
 use serde::{Deserialize, Serialize};
 
-/// The number that identifies a node in its cluster.
+/// The ID of a node within its cluster.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]

@@ -7,17 +7,17 @@ use crate::{Entry, Members, NodeId};
 /// The settings of a node. They are fixed when it starts. `Config` creates valid ones.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Settings {
-    /// The number of this node.
+    /// This node's ID.
     pub id: NodeId,
     /// The members of a new cluster. They apply until the log or a snapshot contains a
     /// configuration. Empty for a node that waits to be added to a cluster.
     pub members: Members,
-    /// The shortest election timeout (5.2).
+    /// The minimum election timeout (5.2).
     pub election_timeout_min: Duration,
-    /// The longest election timeout.
+    /// The maximum election timeout.
     pub election_timeout_max: Duration,
     /// The interval at which a leader sends heartbeats, and at which unanswered requests are
-    /// repeated.
+    /// resent.
     pub heartbeat: Duration,
     /// Whether to run a pre-vote before the term is increased (dissertation, 9.6).
     pub pre_vote: bool,
@@ -26,7 +26,7 @@ pub struct Settings {
     pub check_quorum: bool,
     /// How long the leader serves reads without asking the followers, counted from a heartbeat that
     /// a majority answered (dissertation, 6.4.1). Requires reliable clocks: the lease must be
-    /// shorter than the shortest election timeout by at least the clock drift in that time. `None`:
+    /// shorter than the minimum election timeout by at least the clock drift in that time. `None`:
     /// the leader always asks.
     pub lease: Option<Duration>,
     /// The maximum size of the entries, or of the snapshot data, in one message, in bytes.
@@ -65,8 +65,8 @@ impl Settings {
         }
     }
 
-    /// The maximum length of a command, in bytes, unless [long messages](crate::LongMessages) are
-    /// in force. It must fit into one message together with the overhead of an entry, and of a
+    /// The maximum length of a command, in bytes, unless [large messages](crate::LongMessages) are
+    /// enabled. It must fit into one message together with the overhead of an entry, and of a
     /// session request.
     pub fn max_command(&self) -> usize {
         self.max_payload.saturating_sub(Entry::OVERHEAD + 48)

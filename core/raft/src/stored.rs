@@ -13,14 +13,15 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Stored {
-    /// The members with which this node started for the first time. Empty if it waited to be added
-    /// to a cluster. `None` if it has never started.
+    /// The initial members, from this node's first start. Empty if the node joined an existing
+    /// cluster, and `None` if it has never started.
     pub founders: Option<Members>,
     /// The term and the vote.
     pub hard_state: HardState,
     /// The latest snapshot.
     pub snapshot: Option<Snapshot>,
-    /// The length of its data, if that is in the `SnapshotStore` and not in `snapshot`.
+    /// The length of the snapshot's data, if the data is in the `SnapshotStore` and not in
+    /// `snapshot`.
     pub snapshot_length: Option<u64>,
     /// The entries after the snapshot. The first one directly follows it, or has index 1.
     pub log: Log,
@@ -37,7 +38,7 @@ impl Stored {
         }
     }
 
-    /// Sets the members with which the node started for the first time.
+    /// Sets the initial members.
     pub fn with_founders(mut self, founders: Option<Members>) -> Stored {
         self.founders = founders;
         self
@@ -80,17 +81,21 @@ impl Stored {
         self.log.before() == held.unwrap_or_default()
     }
 
-    /// The members with which this node starts, if its configuration has the members `named`.
+    /// Checks the configured members, `named`, against the storage, and returns the initial members
+    /// to start with.
     ///
     /// A server "always uses the latest configuration in its log" (section 6). While the log has
     /// none, the configured members define the majority. Therefore the first configuration is
     /// stored permanently. Otherwise a node that restarts with only itself as a member could elect
     /// itself in a term that the other nodes share, and commit entries that they never receive.
-    /// `named` may also name the current members, even if a node with an identity has missed them.
-    /// The result is the same then, so `named` never decides the majority.
+    ///
+    /// On a restart, `named` may instead list the current members. If the storage has an identity,
+    /// that works even when the node missed the membership change. Either way the result is the
+    /// same, so editing `named` cannot change the quorum.
     ///
     /// # Errors
-    /// If the node first started with other members, and cannot have missed a change to `named`.
+    /// If `named` conflicts with the stored members, and a missed membership change cannot explain
+    /// the difference.
     pub fn founded_by(&self, named: &Members) -> Result<Members, OtherMembers> {
         let same = |members: &Members| members.ids().eq(named.ids());
         let now = self.members();
@@ -161,11 +166,11 @@ impl Stored {
     }
 }
 
-/// The configuration names other members than those with which the node first started.
+/// The configured members differ from those that the node first started with.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub struct OtherMembers {
-    /// The members with which it first started. Empty if it waited to be added to a cluster. `None`
-    /// if an older version did not store them.
+    /// The initial members. Empty if the node joined an existing cluster, and `None` if an older
+    /// version did not store them.
     pub began: Option<Members>,
     /// The latest members in its log or snapshot, if there are any.
     pub now: Option<Members>,
@@ -207,36 +212,37 @@ impl fmt::Display for OtherMembers {
             None => ": configure the members that its log names",
         })?;
         f.write_str(if *has_promised {
-            "; to start a new node instead, use a new storage and a number \
-             that no node of this cluster has had"
+            "; to start a new node instead, use a new storage and an ID that no node of this \
+             cluster has had"
         } else {
-            "; if the first members were wrong, remove its storage: it contains no vote and no \
+            "; if the initial members were wrong, remove its storage: it contains no vote and no \
              entry, so no other node relies on it"
         })
     }
 }
 
 /// A set of changes that the storage must make durable atomically. They apply in this order: the
-/// first members, the term and vote, the snapshot, the log.
+/// initial members, the term and vote, the snapshot, the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default, Serialize)]
 #[non_exhaustive]
 pub struct Batch {
-    /// The members with which the node first started. Only its first batch has them.
+    /// The initial members. Set only in a node's first batch.
     pub founders: Option<Members>,
     /// The term and the vote, as one record that replaces the previous one.
     pub hard_state: HardState,
     /// A new snapshot. It replaces the previous one and all entries that it covers.
     pub snapshot: Option<Snapshot>,
-    /// The length of its data, if that is in the `SnapshotStore` and not in `snapshot`.
+    /// The length of the snapshot's data, if the data is in the `SnapshotStore` and not in
+    /// `snapshot`.
     pub snapshot_length: Option<u64>,
-    /// Only together with a snapshot: a follower may still need the entries from this index on,
+    /// Set only together with a snapshot. A follower may still need the entries from this index on,
     /// although the snapshot covers them. The `LogReader` of the storage keeps them until the next
     /// snapshot. [`Stored`] does not contain them.
     pub keep_from: Option<u64>,
-    /// The changed end of the log.
+    /// The changed suffix of the log.
     pub log: Option<Suffix>,
-    /// The identity of the cluster, if it has changed. Only a storage with an identity gets it, and
-    /// must return it from there.
+    /// The cluster's identity, if it has changed. Set only for a storage that implements
+    /// `Storage::identity`, which must return it from then on.
     pub registry: Option<RegistryAt>,
 }
 
@@ -249,7 +255,7 @@ impl Batch {
         }
     }
 
-    /// Sets the members with which the node first started.
+    /// Sets the initial members.
     pub fn with_founders(mut self, founders: Members) -> Batch {
         self.founders = Some(founders);
         self
@@ -261,7 +267,7 @@ impl Batch {
         self
     }
 
-    /// Sets the new end of the log. The first entry has index `first`.
+    /// Sets the new suffix of the log. The first entry has index `first`.
     pub fn with_log(mut self, first: u64, entries: impl Into<Entries>) -> Batch {
         let entries = entries.into();
         self.log = Some(Suffix { first, entries });
@@ -269,7 +275,7 @@ impl Batch {
     }
 }
 
-/// A new end of the log. It replaces all stored entries from `first` on. It may be empty.
+/// A new suffix of the log. It replaces all stored entries from `first` on. It may be empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Suffix {
     /// The index of the first entry.

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::{ReadError, StorageError};
 
-/// Why a backup was not taken, saved or restored.
+/// An error while taking, saving or restoring a backup.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum BackupError {
@@ -17,11 +17,12 @@ pub enum BackupError {
     /// The storage failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The input is truncated, damaged, of a later release, or no backup, or the new cluster would
-    /// begin with an impossible index or term. The text has the reason and the remedy.
+    /// The input is truncated, corrupt, written by a newer release or not a backup at all, or the
+    /// new cluster would start with an impossible index or term. The text says what is wrong and
+    /// how to fix it.
     #[error("{0}")]
     Invalid(String),
-    /// The input failed.
+    /// Reading the input failed.
     #[error("cannot read the backup: {0}")]
     Input(#[source] io::Error),
     /// The file exists already, or cannot be written.
@@ -32,14 +33,15 @@ pub enum BackupError {
         /// The cause.
         source: io::Error,
     },
-    /// All bytes were written, and a later step failed. The file was kept.
+    /// All bytes were written, but a later step failed. The file was kept.
     #[error(
-        "check and copy {}, which has all bytes of the backup; the next step failed: {source}",
+        "the whole backup was written to {}, so check and copy that file; the next step failed: \
+         {source}",
         path.display()
     )]
     #[non_exhaustive]
     Kept {
-        /// The present name of the file.
+        /// The file's current path.
         path: PathBuf,
         /// The step that failed, with its cause.
         source: io::Error,

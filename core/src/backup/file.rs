@@ -13,13 +13,15 @@ use super::format::{BackupInfo, Blocks};
 /// once, and the syncs of a node on the same disk wait behind them.
 const BYTES_PER_SYNC: usize = 1 << 20;
 
-/// Checks a backup, and writes it to a new file that only its owner can read. The file gets its
-/// name when it is complete and durable. Until then its name ends in `.partial`. On a file system
-/// without links, an empty file reserves the name just before the rename.
+/// Verifies a backup and writes it to a new file that only its owner can read.
+///
+/// The file has the suffix `.partial` until it is complete and durable. On a file system without
+/// hard links, an empty file reserves the final name just before the rename.
 ///
 /// # Errors
-/// If the input cannot be read or is damaged, or the file exists or cannot be written. No file is
-/// left then. After the last byte, an error is [`BackupError::Kept`], and the file stays.
+/// If the input is unreadable or corrupt, or the file already exists or cannot be written. These
+/// errors leave no file behind. If a step fails after the last byte was written, the file is kept
+/// and the error is [`BackupError::Kept`].
 pub fn save(input: impl Read, path: impl AsRef<Path>) -> Result<BackupInfo, BackupError> {
     let path = path.as_ref();
     let failed = |source| BackupError::Output {
@@ -82,7 +84,7 @@ fn publish(mut partial: NamedTempFile, target: &Path) -> Result<(), BackupError>
     let renamed = partial.persist_noclobber(target).map(drop);
     let renamed = renamed.or_else(|_| reserve_and_rename(&path, target));
     renamed.map_err(|why| kept(&path, "create", why))?;
-    sync_folder_of(&path).map_err(|why| kept(target, "sync the folder of", why))
+    sync_folder_of(&path).map_err(|why| kept(target, "fsync the directory of", why))
 }
 
 /// A rename alone would replace a backup that another process has just completed. So an empty file
@@ -104,7 +106,7 @@ fn sync_folder_of(file: &Path) -> io::Result<()> {
 }
 
 fn name_is_taken() -> io::Error {
-    let why = "it exists already: choose another name";
+    let why = "it already exists: choose another name";
     io::Error::new(ErrorKind::AlreadyExists, why)
 }
 

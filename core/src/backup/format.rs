@@ -39,11 +39,11 @@ pub(super) struct Head {
     length: u64,
 }
 
-/// What a backup contains.
+/// A backup's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupInfo {
-    /// The last entry whose effect it contains.
+    /// The last log entry that the backup covers.
     pub last: Position,
     /// The length of the whole backup, in bytes.
     pub length: u64,
@@ -71,10 +71,10 @@ impl Head {
     }
 }
 
-/// A backup of a node, as a stream of bytes. It stays the same while the node continues.
+/// A point-in-time backup of a node, as a stream of bytes. Later commands do not affect it.
 ///
-/// It keeps the file of a snapshot, also after a later one has replaced it. Reading fails if that
-/// file is damaged, or if the log has needed its room.
+/// The backup keeps its snapshot file alive, even after a newer snapshot has replaced it. Reading
+/// fails if that file is corrupt, or was deleted to free disk space for the log.
 pub struct Backup {
     head: Head,
     data: Box<dyn SnapshotData>,
@@ -103,7 +103,7 @@ impl Backup {
         backup
     }
 
-    /// What it contains.
+    /// The backup's metadata.
     pub fn info(&self) -> BackupInfo {
         self.head.info()
     }
@@ -148,10 +148,10 @@ fn checksum(hasher: &Hasher) -> [u8; CHECKSUM] {
     hasher.clone().finalize().to_be_bytes()
 }
 
-/// Reads a whole backup, and checks it.
+/// Reads a whole backup and verifies its integrity.
 ///
 /// # Errors
-/// If it cannot be read, or is truncated or damaged, or has a position that no cluster reaches.
+/// If the backup is unreadable, truncated or corrupt, or its index or term is impossibly high.
 pub fn verify(input: impl Read) -> Result<BackupInfo, BackupError> {
     let mut blocks = Blocks::open(input)?;
     while blocks.advance()? {}
@@ -178,21 +178,21 @@ impl<R: Read> Blocks<R> {
         read_up_to(&mut input, HEAD + CHECKSUM, &mut block)?;
         let invalid = |why: String| Err(BackupError::Invalid(why));
         if !MAGIC.starts_with(&block[..block.len().min(MAGIC.len())]) {
-            return invalid("it does not begin like a backup of Biglock: check its name".into());
+            return invalid("the input is not a Biglock backup: check the file name".into());
         }
         if let Some(version) = block.get(MAGIC.len()).filter(|found| **found != VERSION) {
             return invalid(format!(
-                "the backup is of format {version}, and this release knows format {VERSION}: use \
+                "the backup has format {version}, but this release supports format {VERSION}: use \
                  the release that wrote it"
             ));
         }
         if block.len() < HEAD + CHECKSUM {
-            return invalid(format!("the backup is truncated in its head: {REMEDY}"));
+            return invalid(format!("the backup is truncated in its header: {REMEDY}"));
         }
         let mut hasher = Hasher::new();
         let head = codec::decode::<Head>(&block[MAGIC.len() + 1..HEAD]);
         match head.ok().filter(|_| matches_checksum(&mut hasher, &block)) {
-            None => invalid(format!("the backup is damaged in its head: {REMEDY}")),
+            None => invalid(format!("the backup is damaged in its header: {REMEDY}")),
             Some(head) => head.check().map(|()| Blocks {
                 input,
                 head,

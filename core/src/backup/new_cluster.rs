@@ -15,12 +15,13 @@ use crate::{
 /// A restore skips at least this many terms: more than a cluster uses after one of its backups.
 const TERM_GAP: u64 = 1 << 20;
 
-/// The choices of [`restore_with`].
+/// Options for [`restore_with`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RestoreOptions {
-    /// Each leader of the new cluster has a higher term than this one, and than the backup. Name
-    /// the highest [fencing token](crate::Node::confirm_leadership) of the former cluster.
+    /// Every leader of the new cluster will have a term above both this value and the backup's
+    /// term. Set it to the highest [fencing token](crate::Node::confirm_leadership) that the old
+    /// cluster issued.
     pub above_term: Term,
     /// Replaces the random number, so that a simulation repeats.
     #[doc(hidden)]
@@ -29,22 +30,22 @@ pub struct RestoreOptions {
 
 /// Writes a backup to a new storage, as the state of a new cluster whose only member is node `id`.
 /// Start that node with this storage and `Config::new(id, [id])`, and then add the other members.
-/// They may have any numbers.
+/// They may have any node IDs.
 ///
-/// The new cluster has no [sessions](crate::Node::call), and never gives out the number of a former
-/// one: it adds a random offset to its numbers. So a client of the former cluster gets
-/// [`Expired`](crate::SessionReply::Expired), and never the reply of another client.
+/// The new cluster starts without [sessions](crate::Node::call), and adds a random offset to its
+/// session IDs so that it never reuses an old one. A client of the old cluster therefore gets
+/// [`Expired`](crate::SessionReply::Expired), never another client's reply.
 ///
-/// The cluster gets a new identity, so its nodes and those of the former cluster refuse each other.
-/// A former node without an identity is refused or gets the restored state, because the terms skip
-/// a random number between 2^20 and 2^26.
+/// The cluster also gets a new identity, so old and new nodes reject each other. To cover old nodes
+/// that have no identity, the term jumps ahead by a random amount between 2^20 and 2^26. Such a
+/// node is either rejected or receives the restored state.
 ///
 /// This function calls [`Storage::load`], so a storage that can be loaded only once must be opened
 /// again for the node.
 ///
 /// # Errors
-/// If the backup cannot be read or is damaged, or the storage is not empty or fails. The storage
-/// contains nothing of the backup then.
+/// If the backup cannot be read or is damaged, or the storage is not empty or fails. After an
+/// error, the storage contains no part of the backup.
 pub fn restore(
     input: impl Read,
     storage: &mut (impl Storage + ?Sized),
@@ -53,7 +54,7 @@ pub fn restore(
     restore_with(input, storage, id, &RestoreOptions::default())
 }
 
-/// As [`restore`], with options.
+/// Like [`restore`], with options.
 ///
 /// ```no_run
 /// use biglock::backup::{self, RestoreOptions};
@@ -67,7 +68,8 @@ pub fn restore(
 /// ```
 ///
 /// # Errors
-/// As [`restore`], or if the term is higher than nodes accept. They accept each one below 2^48.
+/// See [`restore`]. Also fails if the term is too high for nodes to accept. Any term below 2^48 is
+/// accepted.
 pub fn restore_with(
     input: impl Read,
     storage: &mut (impl Storage + ?Sized),
@@ -80,7 +82,9 @@ pub fn restore_with(
     let random = options
         .random
         .map_or_else(getrandom::u64, Ok)
-        .map_err(|why| StorageError::new(format!("the system provides no random number: {why}")))?;
+        .map_err(|why| {
+            StorageError::new(format!("cannot get a random number from the system: {why}"))
+        })?;
     let cluster = ClusterId::recovered(StorageId(random));
     let term = first_term(data.blocks.head.last.term.max(above), random);
     let restored = write_storage(&mut data, storage, (cluster, id.into()), term);

@@ -11,24 +11,25 @@ use crate::{Node, Outside, Position, Snapshot, SnapshotData, StorageError};
 const MAX_UNCHECKED_BYTES: u64 = 4 << 20;
 
 impl Node {
-    /// Takes a [backup](crate::backup) that contains every command which was committed before the
-    /// call. Works on any node. It takes a [snapshot](Node::snapshot), so the cluster continues
-    /// meanwhile, and returns when that can be read.
+    /// Takes a [backup](crate::backup) that includes every command committed before the call.
+    ///
+    /// Works on any node. The node takes a [snapshot](Node::snapshot) while the cluster keeps
+    /// running, and the call returns once the snapshot is ready to read.
     ///
     /// # Errors
-    /// As [`read_barrier`](Node::read_barrier), if the disk has no room for the snapshot, or if
-    /// that is damaged. The node replaces a damaged one: a leader at once, and a follower when it
-    /// has applied the next entry.
+    /// See [`read_barrier`](Node::read_barrier). Also fails if there is not enough disk space for
+    /// the snapshot, or if the snapshot is corrupt. A leader replaces a corrupt snapshot
+    /// immediately; a follower replaces it after applying the next entry.
     pub fn backup(&self) -> Result<Backup, BackupError> {
         self.internals().backup(&mut Outside::caller())
     }
 }
 
 impl NodeThreads {
-    /// As [`Node::backup`]. It blocks, so a thread that receives messages must not call it.
+    /// Like [`Node::backup`]. It blocks, so a thread that receives messages must not call it.
     ///
     /// # Errors
-    /// As [`Node::backup`].
+    /// See [`Node::backup`].
     pub fn backup(&self, outside: &mut Outside) -> Result<Backup, BackupError> {
         self.begin_read(outside).wait(outside)?;
         match self.begin_snapshot(outside).wait(outside) {

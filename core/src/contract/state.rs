@@ -16,7 +16,8 @@ use crate::{Applied, Bookmark, BoxError, StateMachine, Time};
 
 const OPENS: &str = "a state opens and reads its bookmarks, also after a crash";
 const SOME: &str = "`bookmarks` returns `Some`, with an empty list for a new state";
-const NEW: &str = "a state keeps all its files in its folder, so it is new in an empty one";
+const NEW: &str =
+    "a state keeps all its files in its directory, so an empty directory gives a new state";
 const WORKS: &str = "a state accepts every batch and every snapshot of a node";
 const CHANGES: &str = "the commands of the check change the contents when their batch has ended";
 const STORES: &str = "`end_batch` stores its bookmark and the whole batch";
@@ -28,25 +29,29 @@ const RESTORES: &str = "a restored snapshot replaces the whole state";
 const WITH_RESTORE: &str = "a restored snapshot is stored together with the next bookmark";
 const ALL: &str = "`bookmarks` is not cut off: it returns a list of any length";
 
-/// Tests a [state on disk](StateMachine#a-state-on-disk) across restarts and crashes. After each,
-/// its bookmarks and its contents must be those of the end of one batch. A crash may undo the last
-/// batches, but not a thousand.
+/// Tests an [on-disk state machine](StateMachine#a-state-on-disk) across restarts and crashes.
+///
+/// After every restart or crash, its bookmarks (the persisted applied index) and its contents must
+/// both reflect the end of the same batch. A crash may roll back the most recent batches, but fewer
+/// than a thousand.
 ///
 /// | argument | meaning |
 /// |---|---|
-/// | `folder` | an empty folder, in which the check creates further ones |
-/// | `open` | opens or creates the state, with **all its files in the given folder** |
-/// | `command` | the command with this number, from 0 on; each must change the contents |
+/// | `folder` | an empty directory, in which the check creates subdirectories |
+/// | `open` | opens or creates the state, with **all its files in the given directory** |
+/// | `command` | returns the n-th command, counting from 0; each must change the contents |
 /// | `contents` | all data of the state, without the bookmarks, in a form that can be compared |
 ///
 /// [`StateMachine::snapshot`] serves as `contents` if equal states have equal snapshots.
 ///
-/// For a crash, the check copies the files while the state is open, and opens the copy. It does so
-/// between batches, within them, and after a restored snapshot. To interrupt `end_batch`, it makes
-/// one file after the other unwritable, and cuts off what the batch has appended.
+/// To simulate a crash, the check copies the files while the state is open, and opens the copy. It
+/// simulates crashes between batches, within a batch, and after restoring a snapshot. To interrupt
+/// `end_batch`, it makes each file unwritable in turn, and truncates the data that the batch
+/// appended.
 ///
-/// It cannot cut the power, so it finds no missing sync. Nor does it find two transactions in one
-/// `end_batch` that overwrite the same file. On Windows, the copy lacks the files that are locked.
+/// The check cannot simulate a power failure, so it does not detect a missing fsync. It also misses
+/// an `end_batch` that uses two transactions, if both overwrite the same file. On Windows, locked
+/// files are left out of the copy.
 ///
 /// ```
 /// use std::path::{Path, PathBuf};

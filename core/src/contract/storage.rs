@@ -18,7 +18,8 @@ use crate::{Clock, LogReader, Outside, SnapshotStore, Storage, StorageError};
 const OPENS: &str = "a storage opens and loads, also after it was dropped";
 const EMPTY: &str = "a new storage loads `Stored::default()`";
 const WRITES: &str = "`write` accepts every batch of a node";
-const FOUNDERS: &str = "the founders stay, although only the first batch has them";
+const FOUNDERS: &str =
+    "the initial members (`founders`) are kept, although only the first batch has them";
 const TERM: &str = "the term of the latest batch survives a restart";
 const VOTE: &str = "the vote of the latest batch survives a restart";
 const SNAPSHOT: &str = "the snapshot of the latest batch that has one survives a restart";
@@ -26,11 +27,11 @@ const LENGTH: &str = "`load` returns `snapshot_length` if the data is in a snaps
 const COMPACTS: &str = "the log begins directly after the snapshot";
 const KEEPS: &str = "every written entry survives a restart, unchanged";
 const TRUNCATES: &str = "the log of a batch replaces all entries from its first index on";
-const FOLDER: &str = "the identity keeps its number, which is not 0";
+const FOLDER: &str = "the storage ID never changes, and is not 0";
 const REGISTRY: &str = "the identity has the registry of the latest batch that has one";
 const READS: &str = "the log reader returns the entries since the snapshot or `keep_from`";
-const LIMITS: &str = "the log reader returns a single entry if no more fit into the bytes";
-const WIDTH: &str = "terms, indexes, times and the numbers of nodes keep all 64 bits";
+const LIMITS: &str = "the log reader returns a single entry if no more fit within the byte limit";
+const WIDTH: &str = "terms, indexes, times and node IDs keep all 64 bits";
 const WHOLE: &str = "`load` is not cut off: it returns a log of any length";
 const NO_DROP: &str = "`write` stores its batch before it returns, not when the storage is dropped";
 const RUNS: &str = "the check can start a thread";
@@ -38,16 +39,18 @@ const RUNS: &str = "the check can start a thread";
 /// Tests a storage against the contract of [`Storage`], and of its [`SnapshotStore`], its
 /// [`LogReader`] and its identity if it has them.
 ///
-/// `open` opens the same storage each time, which must be empty at first. The check writes votes,
-/// entries of all kinds, truncations and snapshots, alone and together. Between them, it drops the
-/// storage, opens it again, and compares what it loads. Each run makes the same calls. They include
-/// a log of over 100,000 entries and 20 MiB. [`check_large_indexes`] adds large indexes.
+/// `open` must open the same storage every time, and that storage must start out empty. The check
+/// writes votes, all kinds of entries, truncations and snapshots, separately and in combination.
+/// Between writes, it drops and reopens the storage, and verifies what is loaded. The sequence of
+/// calls is deterministic, and includes a log of over 100,000 entries and 20 MiB.
+/// [`check_large_indexes`] covers large indexes.
 ///
-/// At last it calls `open` before it drops the storage, to find writes that happen only on drop. If
-/// a lock makes that call fail, panic or wait, the check leaves this step out. A storage with a
-/// lock gets the step by implementing [`Storage::release_locks`].
+/// Finally, the check calls `open` while the storage is still open, to detect writes that are only
+/// flushed on drop. It skips this step if a lock makes that call fail, panic or block. If your
+/// storage holds such a lock, implement [`Storage::release_locks`] to enable the step.
 ///
-/// It cannot cut the power. So it finds neither a missing sync nor a batch that is not atomic.
+/// The check cannot simulate a power failure, so it detects neither a missing fsync nor a
+/// non-atomic batch.
 ///
 /// ```
 /// use biglock::{DiskStorage, contract::check_storage};
@@ -65,10 +68,11 @@ pub fn check_storage<S: Storage + 'static>(
     check_with(open, LARGE_STEPS)
 }
 
-/// As [`check_storage`], with snapshots beyond index 2^32 and 2^56 in place of the long log.
+/// Like [`check_storage`], with snapshots beyond index 2^32 and 2^56 in place of the long log.
 ///
-/// A storage needs this if its cluster may ever have four billion entries, or continues one that
-/// release 0.3.1 has restored. It must delete entries by range then, or this check does not end.
+/// Run this check if your cluster may ever reach four billion entries, or was restored from a
+/// backup by release 0.3.1. The storage must delete entries by range; if it loops over the indexes,
+/// the check never finishes.
 ///
 /// # Errors
 /// The first rule that the storage breaks.
@@ -144,7 +148,7 @@ const STEPS: &[(&str, Step)] = &[
         "a leader's snapshot beyond the log, with entries",
         |check| check.install(check.last() + 50, 2),
     ),
-    ("a transfer that a restart interrupted", |check| {
+    ("a snapshot transfer that a restart interrupted", |check| {
         check.resume_transfer()
     }),
     ("many writes", |check| {
@@ -162,7 +166,7 @@ const STEPS: &[(&str, Step)] = &[
 
 /// Steps that differ from the earlier ones only in size, each with the rule that it tests.
 const LARGE_STEPS: &[(&str, &str, Step)] = &[
-    (WIDTH, "a vote for a node with a high number", |check| {
+    (WIDTH, "a vote for a node with a high ID", |check| {
         check.write(check.next_term(Some(NodeId(u64::MAX - 1))))
     }),
     (WIDTH, "a term above 2^62, with entries", |check| {
@@ -284,7 +288,7 @@ impl Check<'_> {
         if let Some(identity) = &mut self.identity {
             identity.registry = None;
             if identity.folder == StorageId::LOST {
-                return Err(Violation::new(FOLDER, "a new storage has the number 0"));
+                return Err(Violation::new(FOLDER, "a new storage has the ID 0"));
             }
         }
         let restarted = self.restart();

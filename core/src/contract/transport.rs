@@ -13,7 +13,8 @@ use crate::{Clock, Config, Inbox, LocalNetwork, MemoryStorage, Node, Outside, Re
 
 const PAYLOAD: &str = "`max_payload` is at least `MIN_PAYLOAD`";
 const STARTS: &str = "`start` succeeds, and returns";
-const ARRIVES: &str = "a message of each kind reaches the node that it names, if it is repeated";
+const ARRIVES: &str =
+    "a message of each kind reaches the node that it names, if it is retransmitted";
 const UNCHANGED: &str = "a transport neither alters nor invents a message";
 const ADDRESSED: &str = "a message reaches only the node that it names";
 const TOGETHER: &str = "`send` sends all its messages, also to different nodes";
@@ -36,16 +37,17 @@ const REPLY: Body = Body::ReadIndexReply {
     index: Some(1),
 };
 
-/// Tests three transports against the contract of [`Transport`]. They are those of the nodes 1, 2
-/// and 3, can reach each other, and are not started yet.
+/// Tests three transports against the contract of [`Transport`]. They must belong to nodes 1, 2 and
+/// 3, be able to reach each other, and not be started yet.
 ///
-/// The check sends messages of all kinds, and of the greatest length that the transport permits (up
-/// to 16 MiB). It repeats them as a node does, so a transport may lose, duplicate and reorder some.
-/// It replies from the delivering thread, sends to an unknown and to a stopped node, and stops the
-/// transports.
+/// The check sends every kind of message, including the largest that the transport allows (up to 16
+/// MiB). It retransmits like a node, so the transport may lose, duplicate and reorder messages. It
+/// also replies from the delivering thread, sends to an unknown node and to a stopped one, and
+/// finally stops the transports.
 ///
-/// `timeout` is how long a call may block, and how long a message is repeated. Only a check that
-/// fails waits that long, so choose several seconds. A call that blocks leaves a thread behind.
+/// `timeout` is how long a call may block, and how long a message is retransmitted. Only a check
+/// that fails waits that long, so choose several seconds. A call that blocks leaves a thread
+/// behind.
 ///
 /// ```
 /// use std::time::Duration;

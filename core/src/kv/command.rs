@@ -6,20 +6,20 @@ use thiserror::Error;
 
 use crate::codec::{self, Malformed};
 
-/// A command of a client. Each concerns one key. The value of a missing key is `None`.
+/// A client command that operates on one key. The value of a missing key is `None`.
 ///
-/// The order of the variants and of their fields is the format of the log: append new ones at the
+/// The order of the variants and their fields determines the log format, so add new variants at the
 /// end.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the names of the fields are sufficient")]
 pub enum Command {
     /// Sets the value.
     Put { key: String, value: Bytes },
-    /// Appends to the value; a missing key counts as empty. Running it twice differs from running
-    /// it once, so send it through a client session if you retry it.
+    /// Appends to the value; a missing key counts as empty. This is not idempotent, so send it
+    /// through a client session if you retry it.
     ///
-    /// The value grows in place, with up to a quarter of its length to spare. It is copied once if
-    /// a snapshot in progress or a result of [`KvStore::get`](super::KvStore::get) shares it.
+    /// The value grows in place, with up to 25 % of spare capacity. It is copied once if a snapshot
+    /// in progress or a result of [`KvStore::get`](super::KvStore::get) shares it.
     Append { key: String, value: Bytes },
     /// Removes the key, if it exists.
     Delete { key: String },
@@ -43,8 +43,8 @@ pub enum Reply {
     Value(Option<Bytes>),
     /// The compare-and-swap found this value instead of the expected one, and changed nothing.
     Mismatch(Option<Bytes>),
-    /// The bytes are no [`Command`]. Nothing was changed. The reply has no further details: replies
-    /// are part of the replicated state, and texts may differ between versions.
+    /// The bytes are not a valid [`Command`]. Nothing was changed. The reply has no further
+    /// details: replies are part of the replicated state, and texts may differ between versions.
     Malformed,
 }
 
@@ -136,10 +136,10 @@ impl From<Command> for Bytes {
     }
 }
 
-/// The error for bytes that are no [`Reply`]: another state machine wrote them, or a newer version
-/// of this one.
+/// The error for bytes that are not a valid [`Reply`]: another state machine wrote them, or a newer
+/// version of this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("no reply of this key-value store: {0}")]
+#[error("not a reply from this key-value store: {0}")]
 pub struct NotAReply(Malformed);
 
 impl Command {

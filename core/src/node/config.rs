@@ -20,38 +20,41 @@ use crate::raft::{MAX_MEMBERS, Members, NodeId, Settings};
 /// config.election_timeout_max = Duration::from_millis(100);
 /// config.heartbeat_interval = Duration::from_millis(10);
 /// ```
-///
-/// Six fields were renamed, and their former names still work: `heartbeat`, `max_in_flight`,
-/// `max_unapplied`, `max_reads`, `snapshot_every`, `keep_entries`. Of the two names of a setting,
-/// the one that differs from the default counts; if both do, the new name. An assignment to one
-/// name does not change what the other one reads.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// This node.
+    /// This node's ID.
     pub id: NodeId,
-    /// The nodes that form a new cluster, this one included: 1 to 9 nodes, the same list on every
-    /// node. The storage keeps the list. Once the log contains a change of the members
-    /// ([`Node::change_members`](crate::Node::change_members)), the log counts. A later start may
-    /// name the current members, with an [identity](crate::Storage::identity) also if this node has
-    /// missed the change. Lists that it cannot have missed are refused:
-    /// [`OtherMembers`](crate::raft::OtherMembers). Empty for a node that [joins](Config::joining).
+    /// The initial members of a new cluster: 1 to 9 node IDs including this one, identical on every
+    /// node. Empty for a node that [joins](Config::joining) an existing cluster.
+    ///
+    /// The list is stored on the first start. After a membership change
+    /// ([`Node::change_members`](crate::Node::change_members)), the log takes precedence, and a
+    /// restarting node may list either the initial or the current members. If the storage has an
+    /// [identity](crate::Storage::identity), that works even when the node was down during the
+    /// change. A list that a missed change cannot explain is rejected with
+    /// [`OtherMembers`](crate::raft::OtherMembers).
     pub members: BTreeSet<NodeId>,
-    /// The shortest time without a leader after which a node starts an election. Default: 150 ms.
+    /// The minimum election timeout: a node waits at least this long for a silent leader before it
+    /// starts an election. Default: 150 ms.
     pub election_timeout_min: Duration,
-    /// The longest time without a leader after which a node starts an election. The wider the
-    /// range, the rarer are split votes (paper, figure 16). Twice the shortest is usual. A node
-    /// with peers warns at its start about less than 1.2 times. Default: 300 ms.
+    /// The maximum election timeout, usually twice the minimum. A wider range makes split votes
+    /// rarer (paper, figure 16). A node with peers logs a warning at startup if this is less than
+    /// 1.2 times the minimum. Default: 300 ms.
     pub election_timeout_max: Duration,
-    /// Whether the followers of a silent leader campaign in the order of their ids: the first one
-    /// with an up-to-date log at the shortest election timeout, the others later in the range.
-    /// After a late heartbeat, all of them wait longer for a while.
-    /// Further timeouts are random. After a failed election their range reaches at least to twice
-    /// the shortest, and they grow up to eightfold while elections keep failing. If false, all
-    /// timeouts are random and within the range, as in the paper. Default: true.
+    /// Whether followers campaign in node ID order when their leader goes silent. If false, all
+    /// election timeouts are random within the configured range, as in the paper. Default: true.
+    ///
+    /// The first follower with an up-to-date log campaigns at the minimum election timeout, and the
+    /// others at later points in the range. After a late heartbeat, all followers temporarily wait
+    /// longer, to avoid needless elections.
+    ///
+    /// Only a follower's first attempt is ordered; later timeouts are random. After a failed
+    /// election, their range extends to at least twice the minimum, and they back off by up to a
+    /// factor of eight while elections keep failing.
     pub ordered_succession: bool,
-    /// The time between two heartbeats of a leader. At most half of the shortest election timeout;
-    /// a fifth is better, because heartbeats can be lost. Default: 30 ms.
+    /// The interval between a leader's heartbeats. At most half of the minimum election timeout; a
+    /// fifth is better, because heartbeats can be lost. Default: 30 ms.
     #[doc(alias = "heartbeat_tick")]
     pub heartbeat_interval: Duration,
     /// Whether a candidate first asks the voters if they would elect it (pre-vote). A node that was
@@ -59,45 +62,53 @@ pub struct Config {
     /// one more round trip per election. Use it together with `check_quorum`: voters refuse while
     /// they receive heartbeats, even from a leader that receives nothing. Default: true.
     pub pre_vote: bool,
-    /// Whether a leader steps down if it receives no messages from a majority for the longest
+    /// Whether a leader steps down if it receives no messages from a majority for the maximum
     /// election timeout (dissertation, 6.2). Default: true.
     pub check_quorum: bool,
-    /// For how long after a heartbeat that a majority answered a leader serves reads without
-    /// another round trip (dissertation, 6.4.1). **Safe only if the clocks of all nodes run at the
-    /// same speed**; the difference between the lease and the shortest election timeout is the
-    /// tolerance. At most nine tenths of the shortest election timeout; more than 900 ms has no
-    /// further effect. Needs `check_quorum` on every node, and a clock that counts while the
-    /// machine is suspended: [`Clock::counts_suspension`]. Default: `None`, every read costs a
-    /// round trip.
+    /// The duration of the leader's read lease (dissertation, 6.4.1). For this long after sending a
+    /// heartbeat that a majority acknowledged, the leader serves reads without another round trip.
+    /// Default: `None`, so every read costs a round trip.
     ///
-    /// Timeouts and leases can be changed node by node. A leader uses its lease only while a
-    /// majority has leases, too. A node with a lease that restarts does not vote for a second. To
-    /// switch leases off, leave each node stopped for a second.
+    /// **Leases are safe only if all nodes' clocks run at the same rate.** The margin for clock
+    /// drift is `election_timeout_min - lease`. The lease may be at most 90 % of the minimum
+    /// election timeout, and is capped at 900 ms. It requires `check_quorum` on every node, and a
+    /// clock that keeps counting while the machine is suspended ([`Clock::counts_suspension`]).
+    ///
+    /// You can change timeouts and leases in a rolling restart. A leader uses its lease only while
+    /// a majority has leases enabled. A node with leases enabled withholds its vote for one second
+    /// after a restart, because a leader may still hold a lease. A node without leases does not, so
+    /// when you disable leases, leave each node stopped for a second.
+    ///
+    /// If a leadership transfer fails after the leader has sent TimeoutNow, reads use no lease for
+    /// the rest of that term, because the target could still be elected.
     #[doc(alias = "LeaderLeaseTimeout")]
     pub lease: Option<Duration>,
-    /// The most messages with entries that are in flight to one follower. Further entries wait, and
-    /// share the next message. Default: 16.
+    /// The maximum number of messages with entries in flight to one follower. Further entries are
+    /// batched into the next message. Default: 16.
     pub max_inflight_messages: usize,
-    /// The most bytes of entries that are in the log and not yet applied on this node. Beyond it a
-    /// leader refuses proposals as [busy](crate::ProposeError::Busy), and a follower whose state
-    /// machine lags drops further entries as if they were lost. Leave room for what is in flight:
-    /// at least `max_inflight_messages` messages of the transport. Default: 64 MiB.
+    /// The maximum size of the log entries that this node has not applied yet, in bytes. Default:
+    /// 64 MiB.
+    ///
+    /// This limit provides backpressure. Above it, a leader rejects proposals as
+    /// [busy](crate::ProposeError::Busy), and a follower whose state machine lags drops new entries
+    /// as if the network had lost them. Allow for the data in flight: at least
+    /// `max_inflight_messages` times the transport's message size.
     pub max_unapplied_bytes: usize,
-    /// The most reads that wait on this node. Default: 65,536.
+    /// The maximum number of pending reads on this node. Default: 65,536.
     pub max_pending_reads: usize,
-    /// After how many bytes of entries the node takes a snapshot, which replaces them in the log.
-    /// If the storage has files for snapshots, as [`DiskStorage`](crate::DiskStorage) does, it
-    /// waits until the entries take about as many bytes as the latest snapshot. Default: 64 MiB.
+    /// How many bytes of log entries trigger a snapshot and log compaction. If the storage keeps
+    /// snapshots in files, as [`DiskStorage`](crate::DiskStorage) does, the node also waits until
+    /// the entries are about as large as the latest snapshot. Default: 64 MiB.
     #[doc(alias = "SnapshotThreshold")]
     pub snapshot_after_bytes: usize,
-    /// How many entries before the end of a snapshot stay in memory, for followers that are
-    /// slightly behind. Default: 1,024.
+    /// How many entries covered by a snapshot stay in memory after compaction, for followers that
+    /// are slightly behind. Default: 1,024.
     #[doc(alias = "TrailingLogs")]
     pub trailing_entries: u64,
     /// The seed of the random part of the election timeouts, for repeatable tests. Nothing else
     /// depends on it. Use a different seed on each node. Default: a new one at each start.
     pub seed: Option<u64>,
-    /// The source of time. Default: the monotonic clock of the machine.
+    /// The source of time. Default: the system's monotonic clock.
     pub clock: Clock,
     joins: bool,
 
@@ -105,32 +116,32 @@ pub struct Config {
     /// The former name of [`heartbeat_interval`](Config::heartbeat_interval).
     /// Used only if that field has its default.
     #[doc(hidden)]
-    #[deprecated(note = "renamed to `heartbeat_interval`, whose changes it does not show")]
+    #[deprecated(note = "renamed to `heartbeat_interval`; the two fields are not synchronized")]
     pub heartbeat: Duration,
     /// The former name of [`max_inflight_messages`](Config::max_inflight_messages).
     /// Used only if that field has its default.
     #[doc(hidden)]
-    #[deprecated(note = "renamed to `max_inflight_messages`, whose changes it does not show")]
+    #[deprecated(note = "renamed to `max_inflight_messages`; the two fields are not synchronized")]
     pub max_in_flight: usize,
     /// The former name of [`max_unapplied_bytes`](Config::max_unapplied_bytes).
     /// Used only if that field has its default.
     #[doc(hidden)]
-    #[deprecated(note = "renamed to `max_unapplied_bytes`, whose changes it does not show")]
+    #[deprecated(note = "renamed to `max_unapplied_bytes`; the two fields are not synchronized")]
     pub max_unapplied: usize,
     /// The former name of [`max_pending_reads`](Config::max_pending_reads).
     /// Used only if that field has its default.
     #[doc(hidden)]
-    #[deprecated(note = "renamed to `max_pending_reads`, whose changes it does not show")]
+    #[deprecated(note = "renamed to `max_pending_reads`; the two fields are not synchronized")]
     pub max_reads: usize,
     /// The former name of [`snapshot_after_bytes`](Config::snapshot_after_bytes).
     /// Used only if that field has its default.
     #[doc(hidden)]
-    #[deprecated(note = "renamed to `snapshot_after_bytes`, whose changes it does not show")]
+    #[deprecated(note = "renamed to `snapshot_after_bytes`; the two fields are not synchronized")]
     pub snapshot_every: usize,
     /// The former name of [`trailing_entries`](Config::trailing_entries).
     /// Used only if that field has its default.
     #[doc(hidden)]
-    #[deprecated(note = "renamed to `trailing_entries`, whose changes it does not show")]
+    #[deprecated(note = "renamed to `trailing_entries`; the two fields are not synchronized")]
     pub keep_entries: u64,
 }
 
@@ -142,7 +153,7 @@ const SNAPSHOT_AFTER_BYTES: usize = 64 << 20;
 const TRAILING_ENTRIES: u64 = 1024;
 
 impl Config {
-    /// A node of a new cluster with these members, and the defaults above.
+    /// Default settings for a node that bootstraps a new cluster with these members.
     #[allow(deprecated, reason = "the former names have the same defaults")]
     pub fn new(id: u64, members: impl IntoIterator<Item = u64>) -> Config {
         Config {
@@ -172,7 +183,7 @@ impl Config {
         }
     }
 
-    /// A node that waits until it is added to an existing cluster, with
+    /// Default settings for a node that waits until it is added to an existing cluster, with
     /// [`Node::change_members`](crate::Node::change_members) on that cluster's leader. It knows no
     /// members until a leader sends them, and starts no election before that.
     pub fn joining(id: u64) -> Config {
@@ -185,7 +196,7 @@ impl Config {
     /// Checks the settings, and returns those that the protocol needs.
     ///
     /// # Errors
-    /// The first setting that is wrong, and the remedy.
+    /// The first invalid setting, with advice on how to fix it.
     pub fn validate(&self) -> Result<Settings, ConfigError> {
         let (min, max) = (self.election_timeout_min, self.election_timeout_max);
         match self.members.len() {
@@ -239,71 +250,72 @@ impl Config {
     }
 }
 
-/// A [`Config`] that no node can start with. Nothing was started or changed.
+/// An invalid [`Config`]. Nothing was started or changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// The cluster is empty.
+    /// The member list is empty.
     #[error("the cluster has no members: list all nodes, this one included")]
     NoMembers,
     /// The cluster is too large.
     #[error("the cluster has {members} members: at most {MAX_MEMBERS} can vote")]
     TooManyMembers {
-        /// How many there are.
+        /// The number of configured members.
         members: usize,
     },
-    /// This node is not in its own cluster.
+    /// This node is missing from its own member list.
     #[error("{id} is not in its own list of members: add it, or correct its id")]
     NotAMember {
         /// This node.
         id: NodeId,
     },
-    /// The range of election timeouts is upside down.
-    #[error("the shortest election timeout, {min:?}, is longer than the longest, {max:?}")]
+    /// The minimum election timeout exceeds the maximum.
+    #[error("the minimum election timeout, {min:?}, is longer than the maximum, {max:?}")]
     EmptyElectionTimeout {
-        /// The shortest.
+        /// The minimum election timeout.
         min: Duration,
-        /// The longest.
+        /// The maximum election timeout.
         max: Duration,
     },
-    /// The heartbeat is zero.
-    #[error("the heartbeat is zero: a tenth to a fifth of the shortest election timeout is usual")]
+    /// The heartbeat interval is zero.
+    #[error("the heartbeat is zero: use a tenth to a fifth of the minimum election timeout")]
     NoHeartbeat,
-    /// One lost heartbeat would start an election.
+    /// The heartbeat interval is so long that one lost heartbeat would trigger an election.
     #[error(
-        "a heartbeat every {heartbeat:?} is too slow for election timeouts from {min:?}: one that \
-         is lost would start an election; make it at most half"
+        "a heartbeat every {heartbeat:?} is too slow for a minimum election timeout of {min:?}: \
+         one lost heartbeat would start an election; make it at most half of that timeout"
     )]
     HeartbeatTooSlow {
-        /// The heartbeat.
+        /// The heartbeat interval.
         heartbeat: Duration,
-        /// The shortest election timeout.
+        /// The minimum election timeout.
         min: Duration,
     },
-    /// A lease needs voters that refuse to vote meanwhile.
+    /// A lease requires `check_quorum`, which stops voters from electing another leader during the
+    /// lease.
     #[error(
         "a lease needs check_quorum, on every node: without it the others may elect another \
          leader at any time"
     )]
     LeaseWithoutQuorum,
-    /// The lease would outlast the time for which the voters refuse.
+    /// The lease could outlast the period in which voters refuse to elect another leader.
     #[error(
-        "a lease of {lease:?} is too long for election timeouts from {min:?}: make it at most \
-         nine tenths, and shorter if clocks drift apart"
+        "a lease of {lease:?} is too long for a minimum election timeout of {min:?}: make it at \
+         most nine tenths of that timeout, and shorter if clocks drift apart"
     )]
     LeaseTooLong {
         /// The lease.
         lease: Duration,
-        /// The shortest election timeout.
+        /// The minimum election timeout.
         min: Duration,
     },
-    /// The lease of a suspended leader would not end.
+    /// This system's clock may stop during suspend, so a suspended leader's lease would not expire.
     #[error(
         "a lease needs a clock that counts while the machine is suspended, which this system \
          does not have: remove the lease"
     )]
     LeaseWithoutClock,
-    /// Nothing could be sent.
+    /// `max_inflight_messages` is zero, so the leader could not send any entries.
     #[error("max_inflight_messages is zero: the leader could send nothing; 16 is usual")]
     NothingInFlight,
     /// The transport's messages are too small for a list of members.
@@ -311,10 +323,11 @@ pub enum ConfigError {
         "the transport carries {max_payload} bytes in a message: at least {MIN_PAYLOAD} are needed"
     )]
     MessagesTooSmall {
-        /// What it carries, in bytes.
+        /// The transport's maximum payload, in bytes.
         max_payload: usize,
     },
 }
 
-/// What every transport must carry in a message, in bytes: a list of members with their addresses.
+/// The payload size that every transport must support, in bytes. It is enough for a member list
+/// with addresses.
 pub const MIN_PAYLOAD: usize = 1024;

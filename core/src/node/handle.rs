@@ -27,8 +27,8 @@ use crate::lock::sync::JoinHandle;
 
 /// A running node of a cluster.
 ///
-/// All methods can be called from any thread. Those that wait have a counterpart for async code,
-/// whose name ends in `_async`. Dropping the handle shuts the node down.
+/// All methods can be called from any thread. Blocking methods have an async counterpart whose name
+/// ends in `_async`. Dropping the handle shuts the node down.
 pub struct Node {
     shared: Arc<NodeThreads>,
     /// The threads that are not yet joined. Locked only to add or remove one.

@@ -12,18 +12,18 @@ use crate::{StorageError, Time};
 
 /// The replicated state. Every node applies the same commands in the same order (section 2).
 ///
-/// Only one thread uses it at a time, without the node's lock. Its methods may take long; only the
-/// callers that wait for its replies wait. To read the state from other threads, share its contents
-/// (`Arc<Mutex<..>>`) and call [`Node::read_barrier`](crate::Node::read_barrier) before each read,
-/// as [`kv::KvStore`](crate::kv::KvStore) does.
+/// Only one thread uses it at a time, without the node's lock. A slow method therefore delays only
+/// the callers that are waiting for its results. To read the state from other threads, share its
+/// contents (`Arc<Mutex<..>>`) and call [`Node::read_barrier`](crate::Node::read_barrier) before
+/// each read, as [`kv::KvStore`](crate::kv::KvStore) does.
 ///
-/// If it panics, the node stops. If one call does not return within a second, the node
-/// [reports](crate::StatusDetails::apply_blocked) that, and its callers wait on.
+/// If the state machine panics, the node stops. If a call takes more than a second, the node
+/// [reports it as blocked](crate::StatusDetails::apply_blocked), and callers keep waiting.
 ///
-/// A query that panics while it holds a [`Mutex`](std::sync::Mutex) of std poisons it, and
+/// A query that panics while it holds a standard [`Mutex`](std::sync::Mutex) poisons it, and
 /// `lock().unwrap()` in `apply` then stops the node. If queries change nothing, write
 /// `lock().unwrap_or_else(PoisonError::into_inner)` everywhere. Under `panic = "abort"`, any panic
-/// ends the process, also that of a query.
+/// ends the process, even a panic in a query.
 ///
 /// ```
 /// use biglock::{Applied, RestoreError, StateMachine};
@@ -61,26 +61,27 @@ use crate::{StorageError, Time};
 ///
 /// The node applies commands in batches: it calls [`try_apply`](StateMachine::try_apply) for each
 /// command, and then [`end_batch`](StateMachine::end_batch). Replies and read barriers wait until
-/// that has returned. A restored snapshot is a batch of its own. Snapshots are taken between
+/// `end_batch` has returned. A restored snapshot is a batch of its own. Snapshots are taken between
 /// batches.
 ///
-/// If a method returns an error, the node stops, and calls no further method. So an error is for a
-/// failure of this machine, such as a full disk. A command that is invalid on every node needs a
-/// reply instead, or it stops them all.
+/// If a method returns an error, the node stops and makes no further calls. Reserve errors for
+/// local failures, such as a full disk. Reject an invalid command with a reply instead: every node
+/// applies that command, so an error would stop them all.
 ///
-/// The exception is a snapshot that finds no room: its error is, or is caused by, an [`io::Error`]
-/// of the kind `StorageFull`, `QuotaExceeded` or `FileTooLarge`. The node abandons that snapshot,
-/// and continues. So such a failure must leave the state as it was, and no file behind.
+/// The exception is a snapshot that runs out of disk space, meaning that its error is, or is caused
+/// by, an [`io::Error`] of kind `StorageFull`, `QuotaExceeded` or `FileTooLarge`. The node abandons
+/// that snapshot and keeps running, so such a failure must leave the state unchanged and no files
+/// behind.
 ///
 /// # A state on disk
 ///
-/// A state machine that keeps its state across restarts makes each batch one transaction. In that
-/// transaction it stores the [`Bookmark`] of the batch, and it returns the stored ones from
-/// [`bookmarks`](StateMachine::bookmarks). The node then continues after the last stored batch, and
-/// its client sessions have the same replies as before.
+/// A state machine that persists its own state must commit each batch as one transaction. The
+/// transaction also stores the batch's [`Bookmark`], which records the applied index and the client
+/// sessions. After a restart, the node reads the stored [`bookmarks`](StateMachine::bookmarks) and
+/// resumes after the last stored batch, with its sessions and their cached replies intact.
 ///
-/// The transaction must be atomic, but it need not be synced. If a crash undoes the last batches,
-/// the node applies them again.
+/// The transaction must be atomic, but needs no fsync. If a crash rolls back the most recent
+/// batches, the node applies them again.
 ///
 /// ```
 /// use std::io::Write;
@@ -145,10 +146,11 @@ pub trait StateMachine: Send {
     /// node. So do not use a clock (use `at.time`), random numbers, or the order of a hash map.
     fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes;
 
-    /// Whether applying a command takes no noticeable time, as in a map in memory. A node does not
-    /// depend on it: the apply thread runs all code of a state machine, so that no code of yours
-    /// delays a vote or a heartbeat. Models leave out the apply thread if this is true, and so
-    /// search fewer interleavings.
+    /// Whether applying a command takes negligible time, as with an in-memory map. If true, model
+    /// checks omit the apply thread and so explore fewer interleavings.
+    ///
+    /// A real node ignores this hint. It always runs the state machine on the apply thread, so that
+    /// your code cannot delay a vote or a heartbeat.
     fn is_instant(&self) -> bool {
         false
     }
@@ -163,11 +165,12 @@ pub trait StateMachine: Send {
     /// state.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError>;
 
-    /// Freezes the state for a snapshot. Another thread writes the frozen state while this state
-    /// machine applies further commands. Implement it for a large state, with a map whose copies
-    /// are cheap or with copy-on-write; commands wait until this method returns.
+    /// Returns a point-in-time view of the state for a snapshot. Another thread writes that view
+    /// out while the state machine applies further commands. Commands wait until this method
+    /// returns, so for a large state, implement it with a cheaply cloned or copy-on-write data
+    /// structure.
     ///
-    /// By default it is [`snapshot`](StateMachine::snapshot), which holds the whole snapshot in
+    /// The default uses [`snapshot`](StateMachine::snapshot), which holds the whole snapshot in
     /// memory. A node with [`DiskStorage`](crate::DiskStorage) calls `freeze`; one with
     /// [`MemoryStorage`](crate::MemoryStorage) calls `snapshot`. Both must use the same format.
     fn freeze(&mut self) -> Box<dyn FrozenState> {
@@ -177,11 +180,11 @@ pub trait StateMachine: Send {
         }
     }
 
-    /// As [`restore`](StateMachine::restore), but reads the snapshot as a stream. By default it
+    /// Like [`restore`](StateMachine::restore), but reads the snapshot as a stream. By default it
     /// reads the whole snapshot into memory and calls `restore`.
     ///
     /// # Errors
-    /// If the snapshot cannot be read. The node stops then.
+    /// If the snapshot cannot be read. This stops the node.
     fn restore_from(&mut self, snapshot: &mut dyn Read) -> Result<(), RestoreError> {
         let mut whole = Vec::new();
         let read = snapshot.read_to_end(&mut whole);
@@ -189,20 +192,21 @@ pub trait StateMachine: Send {
         self.restore(&whole)
     }
 
-    /// As [`apply`](StateMachine::apply), which it calls by default, but it can fail. The node
-    /// calls only this method.
+    /// The fallible version of [`apply`](StateMachine::apply), which it calls by default. The node
+    /// always calls this version.
     ///
     /// # Errors
-    /// If this machine cannot apply the command. The node stops, and does not end the batch.
+    /// If a local failure prevents applying the command. The node stops without calling
+    /// `end_batch`.
     fn try_apply(&mut self, at: Applied, command: &[u8]) -> Result<Bytes, BoxError> {
         Ok(self.apply(at, command))
     }
 
     /// Ends a batch: the commands since the last call, or a restored snapshot. When it returns,
-    /// readers of the state must see the batch. A batch may have no command, and its bounds differ
+    /// readers of the state must see the batch. A batch may be empty, and batch boundaries differ
     /// from node to node, so neither the state nor a reply may depend on them.
     ///
-    /// A [state on disk](StateMachine#a-state-on-disk) stores `bookmark` and commits here.
+    /// An [on-disk state machine](StateMachine#a-state-on-disk) stores `bookmark` and commits here.
     ///
     /// # Errors
     /// If the batch may be incomplete. The node stops, and gives no reply from the batch.
@@ -212,8 +216,8 @@ pub trait StateMachine: Send {
     }
 
     /// The [bytes](Bookmark::bytes) of the bookmarks that are stored with the state, in the order
-    /// of their indexes. They show up to which entry the state is durable. The list is
-    /// empty for a new state on disk. `None`, the default, means that the state is in memory.
+    /// of their indexes. They show up to which entry the state is durable. The list is empty for a
+    /// new on-disk state machine. `None`, the default, means that the state is in memory.
     ///
     /// [`Node::start`](crate::Node::start) calls it once, before any command.
     ///
@@ -223,8 +227,8 @@ pub trait StateMachine: Send {
         Ok(None)
     }
 
-    /// As [`snapshot`](StateMachine::snapshot), which it calls by default, but it can fail. The
-    /// node and the default of [`freeze`](StateMachine::freeze) call only this method.
+    /// The fallible version of [`snapshot`](StateMachine::snapshot), which it calls by default. The
+    /// node and the default [`freeze`](StateMachine::freeze) always call this version.
     ///
     /// # Errors
     /// If the state cannot be read. The node keeps its log and its earlier snapshot. It stops,
@@ -233,11 +237,11 @@ pub trait StateMachine: Send {
         Ok(self.snapshot())
     }
 
-    /// As [`freeze`](StateMachine::freeze), which it calls by default, but it can fail. The node
-    /// calls only this method.
+    /// The fallible version of [`freeze`](StateMachine::freeze), which it calls by default. The
+    /// node always calls this version.
     ///
     /// # Errors
-    /// As [`try_snapshot`](StateMachine::try_snapshot).
+    /// See [`try_snapshot`](StateMachine::try_snapshot).
     fn try_freeze(&mut self) -> Result<Box<dyn FrozenState>, BoxError> {
         Ok(self.freeze())
     }
@@ -249,17 +253,18 @@ pub trait StateMachine: Send {
     }
 }
 
-/// The end of a batch. A [state on disk](StateMachine#a-state-on-disk) stores it together with the
-/// changes of that batch.
+/// The persisted applied index, plus the data that a node needs to resume from it. An [on-disk
+/// state machine](StateMachine#a-state-on-disk) stores one atomically with each batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Bookmark {
     /// The index of the last entry of the batch. It is higher than that of each stored bookmark.
     pub index: u64,
-    /// What the node needs to continue here: the position in the log, the identity of the cluster,
-    /// and the client sessions or their changes. Empty for a state in memory.
+    /// What the node needs to resume from this point: the position in the log, the identity of the
+    /// cluster, and the client sessions or their changes. Empty for an in-memory state machine.
     pub bytes: Bytes,
-    /// Whether the earlier bookmarks are no longer needed. Delete them in the same transaction.
+    /// Whether the earlier bookmarks are no longer needed. If so, delete them in the same
+    /// transaction.
     pub replaces_earlier: bool,
 }
 
@@ -274,7 +279,7 @@ impl Bookmark {
     }
 }
 
-/// The state of a [`StateMachine`] at one log index. It does not change any more.
+/// An immutable view of a [`StateMachine`] at one log index.
 ///
 /// ```
 /// use std::io::{self, Write};
@@ -295,15 +300,16 @@ impl Bookmark {
 /// ```
 pub trait FrozenState: Send {
     /// Writes the whole state, in the format that [`StateMachine::restore`] reads. The output may
-    /// block on a disk, so write it part by part instead of building it in memory.
+    /// block on a disk, so stream the state instead of building it in memory.
     ///
-    /// A node calls it once. So it may release each part that it has written. As long as this view
-    /// keeps a part, the state machine needs memory for another copy of all that it changes there.
+    /// The node calls this only once, so you can release each part as soon as it is written. That
+    /// saves memory: while this view holds on to a part, the state machine has to copy anything
+    /// that it changes in that part.
     ///
     /// # Errors
-    /// Those of `output`, or if the state cannot be read. The node stops, and reports a failure of
-    /// the storage in the first case, and one of the state machine in the second. After a
-    /// [full disk](StateMachine#batches-and-failures) it continues without this snapshot.
+    /// If writing to `output` fails, or the state cannot be read. The node stops, and reports a
+    /// storage failure or a state machine failure respectively. If the cause is a [full
+    /// disk](StateMachine#batches-and-failures), it abandons the snapshot and keeps running.
     fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()>;
 }
 
@@ -329,9 +335,12 @@ impl FrozenState for FailedSnapshot {
 pub struct Applied {
     /// Its index in the log.
     pub index: u64,
-    /// Its log time. It is the same on every node, and never decreases (dissertation, 6.3). It is
-    /// no date: it starts near zero and advances with the leader's clock. A new leader continues
-    /// from the last entry, so the time between that entry and its election is not counted.
+    /// The command's log time: a replicated timestamp that is the same on every node and never
+    /// decreases (dissertation, 6.3).
+    ///
+    /// This is not wall-clock time. It starts near zero and advances with the leader's clock. A new
+    /// leader resumes from the last entry's timestamp, so the time between that entry and the
+    /// election is not counted.
     pub time: Time,
 }
 
@@ -354,7 +363,7 @@ pub struct RestoreError {
 }
 
 impl RestoreError {
-    /// An error with a message that names the problem and the remedy.
+    /// Creates an error. The message should say what went wrong and how to fix it.
     pub fn new(message: impl Into<String>) -> RestoreError {
         RestoreError {
             message: message.into(),
@@ -379,7 +388,7 @@ impl RestoreError {
         error
     }
 
-    /// The same error with its cause.
+    /// Attaches the underlying cause.
     pub fn caused_by(mut self, source: impl StdError + Send + Sync + 'static) -> RestoreError {
         self.source = Some(Arc::new(source));
         self
@@ -460,7 +469,8 @@ pub type BoxError = Box<dyn StdError + Send + Sync>;
 
 pub(super) type Cause = Arc<dyn StdError + Send + Sync>;
 
-/// The step in which a [`StateMachine`](crate::StateMachine) failed. The source is its own error.
+/// The step in which a [`StateMachine`](crate::StateMachine) failed. `source` is the error that it
+/// returned.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum StateMachineError {

@@ -22,10 +22,10 @@ use crate::lock::{Monitor, Section, WaitState, opaque_debug};
 use crate::{LogReader, NodeId, Outside, SnapshotStore, ThreadActivity, Time, Transport};
 
 /// Everything that a node's threads share. A transport that also serves clients gets it from
-/// [`Inbox::node`](crate::Inbox::node), and begins their requests here without waiting for them.
+/// [`Inbox::node`](crate::Inbox::node), and uses it to submit client requests without blocking.
 ///
-/// The loops of the threads are hidden methods, which [`Node::start`](crate::Node::start) only
-/// spawns. A model that runs one or more of the loops therefore runs the shipped code.
+/// Each thread's loop is a hidden method of this type, and [`Node::start`](crate::Node::start)
+/// merely spawns those loops. A model check that runs them therefore tests the production code.
 pub struct NodeThreads {
     pub(super) id: NodeId,
     pub(super) monitor: Monitor<NodeState>,
@@ -97,7 +97,8 @@ impl NodeThreads {
         self.snapshots.as_ref()?.upgrade()
     }
 
-    /// The monitor: to advance a [manual clock](crate::Clock::manual), and for models.
+    /// The node's lock and condition variables. Use it to advance a [manual
+    /// clock](crate::Clock::manual), or for model checking.
     pub fn monitor(&self) -> &Monitor<NodeState> {
         &self.monitor
     }

@@ -11,8 +11,8 @@ use crate::lock::sync::{Condvar, JoinHandle, Mutex, spawn};
 use crate::node::wiring;
 use crate::{Message, NodeId, Outside};
 
-/// A network between the nodes of one process, for examples, tests and benchmarks. It loses no
-/// messages, except those of a node that is [cut](LocalNetwork::cut) off.
+/// An in-process network for examples, tests and benchmarks. It loses no messages, except those of
+/// a node that is [cut](LocalNetwork::cut) off.
 #[derive(Clone)]
 pub struct LocalNetwork {
     wires: Arc<Mutex<Wires>>,
@@ -44,14 +44,14 @@ impl UnwindSafe for LocalTransport {}
 impl RefUnwindSafe for LocalTransport {}
 
 impl LocalNetwork {
-    /// A network without nodes. Each node will have its own thread to receive.
+    /// Creates an empty network in which each node gets its own receiving thread.
     pub fn new() -> LocalNetwork {
         LocalNetwork::default()
     }
 
-    /// A network without nodes and without threads: the sending thread runs the receiver's handler,
-    /// as in a local procedure call. That is faster if waking a thread costs more than handling a
-    /// message. In return, a proposing thread waits for the work of the other nodes.
+    /// Creates an empty network without receiving threads: the sending thread runs the receiver's
+    /// handler, as in a local procedure call. That is faster if waking a thread costs more than
+    /// handling a message. In return, a proposing thread waits for the work of the other nodes.
     pub fn direct() -> LocalNetwork {
         LocalNetwork {
             direct: true,
@@ -59,7 +59,7 @@ impl LocalNetwork {
         }
     }
 
-    /// The transport of one node. A second transport with the same id replaces the first: later
+    /// The transport of one node. A second transport with the same ID replaces the first: later
     /// messages go to the new one.
     pub fn transport(&self, id: u64) -> LocalTransport {
         LocalTransport {
@@ -75,7 +75,7 @@ impl LocalNetwork {
         self.wires.lock().cut.insert(NodeId(id));
     }
 
-    /// Connects a node again.
+    /// Reconnects a node.
     pub fn mend(&self, id: u64) {
         self.wires.lock().cut.remove(&NodeId(id));
     }
@@ -243,7 +243,7 @@ impl Transport for LocalTransport {
             tracing::warn!(
                 target: wiring::LOG_TARGET,
                 node = self.id.0,
-                "this node has other members, but a `LocalNetwork` of its own: take the transports \
+                "this node has peers, but is alone on its `LocalNetwork`: create the transports \
                  of all nodes from one network"
             );
         }

@@ -38,7 +38,7 @@ pub fn check_next_term(term: Term) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "nodes accept no term above {}: name the highest fencing token that was given out",
+            "nodes accept no term above {}: specify the highest fencing token that was issued",
             term.0
         ))
     }

@@ -27,11 +27,11 @@ pub trait Command: Serialize + DeserializeOwned {
     type Reply: Serialize + DeserializeOwned;
 }
 
-/// Why a typed command has no reply, or a query no answer.
+/// Why a typed command or query failed.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum TypedError {
-    /// The command cannot be encoded, or not decoded again. It was not proposed.
+    /// The command cannot be encoded, or cannot be decoded after encoding. It was not proposed.
     #[error(
         "the command does not survive encoding: {0} (its type must not use serde's flatten, \
          untagged, tag or skip_serializing_if, nor contain a JSON value)"
@@ -40,7 +40,7 @@ pub enum TypedError {
     /// The command was not proposed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The command was proposed, and has no reply.
+    /// The command was proposed, but ended without a reply.
     #[error(transparent)]
     Undecided(#[from] Undecided),
     /// The state machine could not decode the command, and skipped it.
@@ -55,7 +55,8 @@ pub enum TypedError {
     /// The session has ended. The command **may have run** before that.
     #[error("the session has ended, and the command may have run before (check the state)")]
     SessionExpired,
-    /// **The command was run** earlier. Its reply was dropped, because the client had confirmed it.
+    /// **The command was run** earlier. Its reply was dropped, because the client had acknowledged
+    /// it.
     #[error(
         "the command was run earlier, and its reply was dropped (use the next sequence number)"
     )]
@@ -68,10 +69,10 @@ pub enum TypedError {
     Unanswered(String),
 }
 
-/// The bytes of a command, for a session or a client.
+/// Encodes a command, for use with a session or a client.
 ///
 /// # Errors
-/// [`TypedError::Unencodable`] if a node could not decode them.
+/// [`TypedError::Unencodable`] if a node would be unable to decode the result.
 pub fn encode<C: Command>(command: &C) -> Result<Bytes, TypedError> {
     let bytes = codec::try_encode(command).map_err(TypedError::Unencodable)?;
     decode::<C>(&bytes).map_err(|why| TypedError::Unencodable(why.to_string()))?;
@@ -79,10 +80,11 @@ pub fn encode<C: Command>(command: &C) -> Result<Bytes, TypedError> {
 }
 
 /// Decodes a command, passes it to `run`, and encodes the reply. Call it in
-/// [`StateMachine::apply`](crate::StateMachine::apply). It skips bytes that are no command.
+/// [`StateMachine::apply`](crate::StateMachine::apply). Bytes that do not decode as a command are
+/// skipped.
 ///
-/// Call it on the thread of that method, and return its result. Then the node counts the skipped
-/// commands, and notices a [changed command type](super#changed-types).
+/// Call it on the thread that runs `StateMachine::apply`, and return its result unchanged. This
+/// lets the node count skipped commands and detect a [changed command type](super#changed-types).
 ///
 /// ```
 /// use biglock::typed::{self, Command};
@@ -125,10 +127,10 @@ fn skip<C: Command>(at: Applied, command: &[u8], error: Malformed) -> Bytes {
     tracing::warn!(
         target: "biglock::typed",
         index = at.index,
-        "skipped a command that is no `{type_name}`: {error}. If this version of the program has \
-         changed that type, start the former version before a snapshot makes the loss final. \
-         Otherwise the sender uses another type; if other nodes run a later version that applied \
-         it, replace this node"
+        "skipped a command that is not a valid `{type_name}`: {error}. If this version of the \
+         program has changed that type, start the previous version before a snapshot makes the \
+         loss permanent. Otherwise the sender uses another type; if other nodes run a later \
+         version that applied it, replace this node"
     );
     if let Some(node) = Run::current() {
         let cause = node.command_is_noted.then(|| misfit::<C>(command));
@@ -158,7 +160,7 @@ fn misfit<C: Command>(command: &[u8]) -> Misfit {
     number.map_or(Misfit::Refused, Misfit::UnknownVariant)
 }
 
-/// The command in these bytes, for a model or a log line.
+/// Decodes a command, for use in a model or a log message.
 ///
 /// # Errors
 /// [`TypedError::Undecodable`].
@@ -166,7 +168,7 @@ pub fn decode_command<C: Command>(command: &[u8]) -> Result<C, TypedError> {
     decode(command).map_err(|_| TypedError::Undecodable)
 }
 
-/// The reply to a command of type `C`, from the bytes that a session or a client returns.
+/// Decodes the reply to a command of type `C`, from the bytes that a session or a client returns.
 ///
 /// # Errors
 /// [`TypedError::Undecodable`] or [`TypedError::UnreadableReply`].

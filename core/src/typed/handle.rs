@@ -46,8 +46,8 @@ use crate::{
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// The bytes of `Subtract(2)` are those of `Add(2)`, so a node would run the wrong command. Here it
-/// does not compile:
+/// `Subtract(2)` and `Add(2)` encode to the same bytes, so an untyped node would run the wrong
+/// command. With a `TypedNode`, the mistake does not compile:
 ///
 /// ```compile_fail,E0308
 /// # use biglock::typed::{Command, State, TypedNode};
@@ -90,10 +90,10 @@ pub struct TypedNode<S> {
 opaque_debug!(TypedNode<S> where S);
 
 impl<S: State + 'static> TypedNode<S> {
-    /// As [`Node::start`].
+    /// Like [`Node::start`].
     ///
     /// # Errors
-    /// See there.
+    /// See [`Node::start`].
     pub fn start(
         config: Config,
         storage: impl Storage + 'static,
@@ -106,25 +106,26 @@ impl<S: State + 'static> TypedNode<S> {
 }
 
 impl<S: State> TypedNode<S> {
-    /// The node, for its status, its members, sessions and the shutdown. It checks no types.
+    /// The underlying untyped node, for status, membership, sessions and shutdown.
     pub fn node(&self) -> &Node {
         &self.node
     }
 
-    /// The state of this node, for reads that may lag.
+    /// This node's local state, for reads that may be stale.
     pub fn state(&self) -> &Typed<S> {
         &self.state
     }
 
-    /// As [`Node::propose`]. Wait for the result, or await it.
+    /// Like [`Node::propose`]. Wait for the result, or await it.
     ///
     /// # Errors
-    /// [`TypedError::Unencodable`] or [`TypedError::Propose`]. The command is in no log then.
+    /// [`TypedError::Unencodable`] or [`TypedError::Propose`]. The command was not appended to any
+    /// log.
     pub fn propose(&self, command: &S::Command) -> Result<TypedProposal<S::Command>, TypedError> {
         self.node.propose_typed(command)
     }
 
-    /// As [`Node::propose_all`]. If a command cannot be encoded, none is proposed.
+    /// Like [`Node::propose_all`]. If a command cannot be encoded, none is proposed.
     pub fn propose_all(
         &self,
         commands: &[S::Command],
@@ -142,7 +143,7 @@ impl<S: State> TypedNode<S> {
     /// these fields. Open and close the session through [`node`](TypedNode::node).
     ///
     /// # Errors
-    /// As [`propose`](TypedNode::propose).
+    /// See [`propose`](TypedNode::propose).
     pub fn call(
         &self,
         session: u64,
@@ -163,17 +164,17 @@ impl<S: State> TypedNode<S> {
     /// Commands wait while `read` runs.
     ///
     /// # Errors
-    /// Those of the barrier.
+    /// See [`Node::read_barrier`].
     pub fn read<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
         self.node.read_barrier()?;
         Ok(self.state.read(read))
     }
 
-    /// As [`read`](TypedNode::read), for async code. The barrier begins with this call. The task
+    /// The async version of [`read`](TypedNode::read). The barrier begins with this call. The task
     /// that polls the future runs `read`, and first waits for a command or a snapshot in progress.
     ///
     /// # Errors
-    /// Those of the barrier.
+    /// See [`Node::read_barrier`].
     pub fn read_async<R, F: FnOnce(&S) -> R>(
         &self,
         read: F,
@@ -192,15 +193,15 @@ impl<S: Queryable> TypedNode<S> {
     /// Answers a query by a linearizable [`read`](TypedNode::read).
     ///
     /// # Errors
-    /// Those of [`Node::read_barrier`].
+    /// See [`Node::read_barrier`].
     pub fn query(&self, query: S::Query) -> Result<S::Answer, ReadError> {
         self.read(|state| state.query(query))
     }
 
-    /// As [`query`](TypedNode::query), for async code.
+    /// The async version of [`query`](TypedNode::query).
     ///
     /// # Errors
-    /// Those of [`Node::read_barrier`].
+    /// See [`Node::read_barrier`].
     pub fn query_async(
         &self,
         query: S::Query,
@@ -210,12 +211,13 @@ impl<S: Queryable> TypedNode<S> {
 }
 
 impl Node {
-    /// As [`propose`](Node::propose), for a [typed](crate::typed) command. It accepts a command of
-    /// any type, and the state machine may take its bytes for one of its own. A
+    /// Like [`propose`](Node::propose), for a [typed](crate::typed) command. It accepts a command
+    /// of any type, so the state machine may misinterpret a command of the wrong type. A
     /// [`TypedNode`] accepts only the commands of its state.
     ///
     /// # Errors
-    /// [`TypedError::Unencodable`] or [`TypedError::Propose`]. The command is in no log then.
+    /// [`TypedError::Unencodable`] or [`TypedError::Propose`]. The command was not appended to any
+    /// log.
     pub fn propose_typed<C: Command>(&self, command: &C) -> Result<TypedProposal<C>, TypedError> {
         Ok(TypedProposal::of(self.propose(encode(command)?)?))
     }
@@ -223,7 +225,7 @@ impl Node {
 
 /// A [`Proposal`] that decodes its reply. It is also a future with the same outcome as
 /// [`wait`](TypedProposal::wait).
-#[must_use = "what becomes of a proposal is known only by waiting for it"]
+#[must_use = "wait for the proposal to learn its outcome"]
 pub struct TypedProposal<C> {
     /// A plain command, or one in a session.
     proposal: Proposal,
@@ -238,23 +240,23 @@ impl<C: Command> TypedProposal<C> {
         TypedProposal { proposal, command }
     }
 
-    /// As [`Proposal::index`].
+    /// Like [`Proposal::index`].
     pub fn index(&self) -> u64 {
         self.proposal.index()
     }
 
-    /// As [`Proposal::wait`].
+    /// Like [`Proposal::wait`].
     ///
     /// # Errors
-    /// If there is no reply. [`TypedError`] distinguishes whether the command was run.
+    /// If there is no reply. [`TypedError`] tells you whether the command was run.
     pub fn wait(self) -> Result<C::Reply, TypedError> {
         self.proposal.wait_as(reply::<C>)
     }
 
-    /// As [`Proposal::wait_for`].
+    /// Like [`Proposal::wait_for`].
     ///
     /// # Errors
-    /// The proposal itself, if the time is up. It continues, and can be waited for again.
+    /// On timeout, returns the proposal, which is still pending and can be waited for again.
     pub fn wait_for(self, timeout: Duration) -> Result<Result<C::Reply, TypedError>, Self> {
         let end = self.proposal.wait_for_as(timeout, reply::<C>);
         end.map_err(Self::of)

@@ -20,7 +20,7 @@ pub trait State: Serialize + DeserializeOwned + Send {
     /// Its commands, usually an enum.
     type Command: Command;
 
-    /// Applies one committed command. As [`StateMachine::apply`], **it must be deterministic**.
+    /// Applies one committed command. Like [`StateMachine::apply`], **it must be deterministic**.
     fn apply(&mut self, at: Applied, command: Self::Command) -> <Self::Command as Command>::Reply;
 }
 
@@ -39,7 +39,7 @@ struct Shared<S> {
 }
 
 impl<S> Typed<S> {
-    /// A state machine with the state before the first command, which is the same on every node.
+    /// Creates a state machine from the initial state, which must be the same on every node.
     pub fn new(state: S) -> Typed<S> {
         Typed(Arc::new(Shared {
             state: Mutex::new(state),
@@ -47,7 +47,7 @@ impl<S> Typed<S> {
         }))
     }
 
-    /// Reads the state of this node. Commands wait until `read` returns. The state may lag;
+    /// Reads the state of this node. Commands wait until `read` returns. The state may be stale;
     /// [`TypedNode::read`](super::TypedNode::read) is linearizable.
     pub fn read<R>(&self, read: impl FnOnce(&S) -> R) -> R {
         read(&self.state())
@@ -66,8 +66,8 @@ impl<S: State> StateMachine for Typed<S> {
     }
 
     /// # Panics
-    /// If the state cannot be encoded, or not decoded again. The node stops then, and keeps the log
-    /// that the snapshot would have replaced.
+    /// If the state cannot be encoded, or cannot be decoded after encoding. The node then stops,
+    /// and keeps the log that the snapshot would have replaced.
     fn snapshot(&mut self) -> Bytes {
         let encoded = codec::try_encode(&*self.state());
         let checked = encoded.and_then(|bytes| match decode::<S>(&bytes) {
@@ -146,8 +146,8 @@ pub trait Queryable: State {
 }
 
 impl<S: Queryable> Typed<S> {
-    /// Answers the bytes of a query, for the reader of a transport. For other bytes, or if the query
-    /// panics, it returns an error, which [`decode_answer`] reports.
+    /// Answers an encoded query; call it from a transport's read handler. If the query cannot be
+    /// decoded or panics, the result is an encoded error, which [`decode_answer`] reports.
     pub fn answer(&self, query: &[u8]) -> Bytes {
         let answer = match decode(query) {
             Ok(query) => catch_panic(|| self.read(|state| state.query(query)))
@@ -163,7 +163,7 @@ impl<S: Queryable> Typed<S> {
     }
 }
 
-/// The bytes of a query to a state of type `S`.
+/// Encodes a query for a state of type `S`.
 ///
 /// # Errors
 /// [`TypedError::Unanswered`] if it cannot be encoded.
@@ -172,7 +172,7 @@ pub fn encode_query<S: Queryable>(query: &S::Query) -> Result<Bytes, TypedError>
     encoded.map_err(|why| TypedError::Unanswered(format!("it cannot be encoded: {why}")))
 }
 
-/// The answer of a state of type `S`, from the bytes that [`Typed::answer`] returns.
+/// Decodes the answer of a state of type `S`, from the bytes that [`Typed::answer`] returns.
 ///
 /// # Errors
 /// [`TypedError::Unanswered`].

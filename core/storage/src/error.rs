@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-/// The error of a [`Storage`](crate::Storage). After a failed write the node stops and retries
+/// An error from a [`Storage`](crate::Storage). After a failed write the node stops and retries
 /// nothing, because the contents of the disk are unknown. After a failed read it replaces the data
-/// with a new snapshot if it can, and stops otherwise. A snapshot that finds
-/// [no room](StorageError::no_room) is abandoned, and the node continues.
+/// with a new snapshot if it can, and stops otherwise. A snapshot that runs [out of disk
+/// space](StorageError::no_room) is abandoned, and the node continues.
 #[derive(Clone, Debug, Error)]
 #[error("storage: {message}")]
 pub struct StorageError {
@@ -25,7 +25,7 @@ pub struct StorageError {
 }
 
 impl StorageError {
-    /// An error whose message names what failed, where, and the remedy.
+    /// Creates an error. The message should say what failed, where, and how to fix it.
     pub fn new(message: impl Into<String>) -> StorageError {
         let message = message.into();
         StorageError {
@@ -37,12 +37,14 @@ impl StorageError {
         }
     }
 
-    /// The error of a storage that has no room for the data, **has kept nothing of it, and accepts
-    /// further calls**. The message names the disk. Never return it after a failed sync of the log.
+    /// Creates an out-of-space error. Return it only if the storage **has kept none of the data and
+    /// can accept further calls**, and never after a failed fsync of the log. The message should
+    /// identify the disk.
     ///
-    /// If the data includes a snapshot, the node abandons that until the next one is due. An error
-    /// of a [`SnapshotStore`](crate::SnapshotStore) has the same effect if it is
-    /// [caused by](StorageError::caused_by) an [`io::Error`] for a full disk or an exceeded quota.
+    /// If the data includes a snapshot, the node abandons the snapshot, and tries again when the
+    /// next one is due. An error of a [`SnapshotStore`](crate::SnapshotStore) has the same effect
+    /// if it is [caused by](StorageError::caused_by) an [`io::Error`] for a full disk or an
+    /// exceeded quota.
     pub fn no_room(message: impl Into<String>) -> StorageError {
         StorageError::new(message).into_refusal()
     }
@@ -106,7 +108,7 @@ impl StorageError {
         }
     }
 
-    /// The same error with its cause.
+    /// Attaches the underlying cause.
     pub fn caused_by(mut self, source: impl StdError + Send + Sync + 'static) -> StorageError {
         self.source = Some(Arc::new(source));
         self

@@ -2,11 +2,11 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | keep term, vote, log and snapshots in a folder | [`DiskStorage`] |
+//! | keep term, vote, log and snapshots in a directory | [`DiskStorage`] |
 //! | test without a disk | [`MemoryStorage`] |
-//! | write a storage of your own | [`Storage`], and [`WithSnapshotFiles`] for its snapshots |
+//! | write your own storage | [`Storage`], and [`WithSnapshotFiles`] for its snapshots |
 //!
-//! The page of the private module `disk` explains the files, and what happens after a crash.
+//! The documentation of the private module `disk` explains the files and crash recovery.
 
 #![forbid(unsafe_code)]
 

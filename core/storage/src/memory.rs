@@ -5,11 +5,11 @@ use biglock_raft::{Batch, Stored};
 
 use super::{Storage, StorageError};
 
-/// A storage in memory, for tests, benchmarks and models. **A node that restarts with an empty
-/// storage may vote twice in a term**, so it must not return under the same id.
+/// In-memory storage, for tests, benchmarks and models. **A node that restarts with an empty
+/// storage may vote twice in a term**, so it must not rejoin with the same ID.
 ///
 /// A clone is a separate copy, and gets none of the later writes. So a test that restarts a node
-/// needs a [`DiskStorage`](crate::DiskStorage) in a temporary folder.
+/// needs a [`DiskStorage`](crate::DiskStorage) in a temporary directory.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStorage {
     stored: Stored,

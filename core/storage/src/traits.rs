@@ -12,11 +12,11 @@ use super::error::StorageError;
 
 /// The storage of a node. It keeps everything that must survive a crash: the term, the vote and the
 /// log ("persistent state on all servers", figure 2), the latest snapshot (section 7), and the
-/// members with which the node started.
+/// initial members.
 ///
 /// Only one thread uses it at a time, without the node's lock. Its methods may block.
 ///
-/// A storage receives each change as a [`Batch`], and returns the sum of them as [`Stored`].
+/// A storage receives each change as a [`Batch`], and returns the accumulated state as [`Stored`].
 /// [`Outside`] shows that the calling thread holds no lock, and [`codec`](biglock_base::codec)
 /// turns a batch into bytes. Only `load` and `write` are required.
 /// [`WithSnapshotFiles`](crate::WithSnapshotFiles) adds files for snapshots, and
@@ -24,7 +24,7 @@ use super::error::StorageError;
 ///
 /// # Example
 ///
-/// A storage that keeps every batch. A real one appends the bytes to a file, and syncs it.
+/// A storage that keeps every batch. A real one appends the bytes to a file, and calls fsync.
 ///
 /// ```
 /// use biglock::{Batch, HardState, Outside, Storage, StorageError, Stored, Term, codec};
@@ -60,18 +60,19 @@ pub trait Storage: Send {
     /// If they cannot be read. The node does not start.
     fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError>;
 
-    /// Writes a batch, completely or not at all, and returns when it is durable: it must survive a
-    /// crash of the machine. [`Stored::apply`] defines the effect of a batch.
+    /// Writes a batch atomically, and returns when it is durable: it must survive a crash of the
+    /// machine. [`Stored::apply`] defines the effect of a batch.
     ///
     /// # Errors
     /// If the batch may not be durable. The node stops, and does not call the storage again.
     /// The exception is [`StorageError::no_room`] for a batch with the data of a snapshot.
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError>;
 
-    /// The identity of this storage: a random number that it keeps from its creation on, and the
-    /// latest [`Batch::registry`]. A node calls this once, after [`load`](Storage::load). With it,
-    /// the members recognise a node whose storage was lost or replaced, and refuse it. `None` by
-    /// default: such a storage is not recognised.
+    /// The identity of this storage: a random ID chosen when it was created, and the latest
+    /// [`Batch::registry`]. A node calls this once, after [`load`](Storage::load).
+    ///
+    /// The identity lets the cluster detect and reject a node whose storage was lost or replaced.
+    /// The default is `None`, which disables that protection.
     ///
     /// # Errors
     /// If it cannot be read, or a new one cannot be written.
@@ -79,9 +80,9 @@ pub trait Storage: Send {
         Ok(None)
     }
 
-    /// Whether writing takes no noticeable time, as in memory. If so, the thread that has something
-    /// to write writes it itself. Otherwise the disk thread writes, except for a change of term or
-    /// vote, which the thread that made it writes.
+    /// Whether writes take negligible time, as they do in memory. If true, each thread performs its
+    /// own writes. Otherwise writes go to the disk thread, except that a thread which changes the
+    /// term or vote writes that change itself.
     fn is_instant(&self) -> bool {
         false
     }
@@ -91,7 +92,8 @@ pub trait Storage: Send {
     /// latest one without its data, with [`Stored::snapshot_length`], and a batch that names a
     /// snapshot has [`Batch::snapshot_length`].
     ///
-    /// Without a call, or without a store, snapshots are passed with all their data.
+    /// If this method is never called or returns `None`, `load` and `write` pass snapshots with all
+    /// their data.
     fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
         None
     }
@@ -102,9 +104,11 @@ pub trait Storage: Send {
         None
     }
 
-    /// Releases the locks that keep a second storage out, as the end of the process would, and
-    /// writes nothing. A node never calls this. `biglock::contract::check_storage` does, to see
-    /// what a crash would leave, and then only drops this storage. By default it does nothing.
+    /// Releases the locks that prevent opening the storage twice, as a process exit would, without
+    /// writing anything. The default does nothing.
+    ///
+    /// Only `biglock::contract::check_storage` calls this, to inspect what a crash would leave
+    /// behind. Afterwards it drops the storage without making any other call.
     fn release_locks(&mut self) {}
 
     /// The node for which this storage was opened, if it knows one.
@@ -148,20 +152,19 @@ impl<S: Storage + ?Sized> Storage for Box<S> {
     }
 }
 
-/// The snapshots of a storage that keeps them in files of their own. So a snapshot of any size
-/// delays no vote, no heartbeat and no commit, and is never in memory as a whole.
+/// Keeps snapshots in separate files, so that even a large snapshot never delays a vote, heartbeat
+/// or commit, and never has to fit in memory.
 ///
-/// A snapshot becomes the node's latest one when a [`Batch`] that names it is
-/// written. Until then, and after the next one, the storage may delete it at any time when the node
-/// starts again.
+/// A snapshot becomes the node's current one when a [`Batch`] that refers to it is written. On a
+/// restart, the storage may delete any snapshot that is not yet current or has been superseded.
 ///
-/// A node keeps the store as long as its own handle. So the store must not keep a folder locked
-/// after the storage was dropped.
+/// The store lives as long as the node's handle, which can outlive the storage. It must therefore
+/// not keep a directory locked after the storage is dropped.
 ///
-/// The methods block. Only the threads for snapshots and the apply thread call them, without the
-/// node's lock, and never two of them for the same snapshot, except for `open`.
+/// The methods may block. Only the snapshot, transfer and apply threads call them, without holding
+/// the node's lock. Calls for the same snapshot never overlap, except for `open`.
 ///
-/// A [`SnapshotHead`] describes a snapshot, and the [`Position`] of its last entry names it.
+/// A [`SnapshotHead`] describes a snapshot, and the [`Position`] of its last entry identifies it.
 ///
 /// # Example
 ///
@@ -186,12 +189,12 @@ impl<S: Storage + ?Sized> Storage for Box<S> {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub trait SnapshotStore: Send + Sync {
-    /// Writes a snapshot that this node took, and returns its length when it is durable. `state`
-    /// writes the data. Call it once. `head.length` is not known yet, and is 0.
+    /// Writes a snapshot that this node took, and returns its length when it is durable. Call
+    /// `state` exactly once to write the data. `head.length` is not known yet, and is 0.
     ///
     /// # Errors
-    /// If it may not be durable. Nothing is left of it then, and an earlier snapshot stays. The
-    /// node stops, unless the cause is [a lack of room](StorageError::no_room).
+    /// If the snapshot may not be durable. Leave none of it behind, and keep the previous snapshot.
+    /// The node stops, unless the cause is [a full disk](StorageError::no_room).
     fn save(
         &self,
         head: &SnapshotHead,
@@ -201,16 +204,17 @@ pub trait SnapshotStore: Send + Sync {
     /// Opens the data of a durable snapshot.
     ///
     /// # Errors
-    /// If it is no longer there, or cannot be read. Then, and after an error of the data, a node
-    /// that sends the snapshot takes a new one, and a node that restores it stops.
+    /// If the snapshot no longer exists or cannot be read. After this error or a later read error,
+    /// a node that was sending the snapshot takes a new one, and a node that was restoring it
+    /// stops.
     fn open(&self, last: Position) -> Result<Box<dyn SnapshotData>, StorageError>;
 
     /// Writes the next chunk of a snapshot that another node sends, at offset `so_far.received`.
     /// The first chunk replaces every other partial snapshot. It need not be durable yet.
     ///
     /// # Errors
-    /// If it cannot be written. After [a lack of room](StorageError::no_room), here or in
-    /// `complete`, delete the partial snapshot. The node begins again later, with the first chunk.
+    /// If it cannot be written. After [running out of disk space](StorageError::no_room), here or
+    /// in `complete`, delete the partial snapshot. The node starts over later from the first chunk.
     fn receive(&self, so_far: &PartialSnapshot, chunk: &[u8]) -> Result<(), StorageError>;
 
     /// Completes the snapshot whose last chunk was received, and returns when it is durable.
@@ -219,7 +223,7 @@ pub trait SnapshotStore: Send + Sync {
     /// If it may not be durable.
     fn complete(&self, head: &SnapshotHead) -> Result<(), StorageError>;
 
-    /// The partial snapshot that an earlier run of this node left, if it can be continued. Called
+    /// The partial snapshot that an earlier run of this node left, if it can be resumed. Called
     /// once, before the first `receive`. It must lack at least one byte, because only a further
     /// chunk completes it.
     fn partial(&self) -> Option<PartialSnapshot>;
@@ -228,7 +232,7 @@ pub trait SnapshotStore: Send + Sync {
     /// node calls this once a second, also while it is idle. By default nothing is checked.
     ///
     /// # Errors
-    /// If they are lost. The node transfers its leadership, and stops.
+    /// If the files are gone. The node transfers its leadership and stops.
     fn check_files(&self) -> Result<(), StorageError> {
         Ok(())
     }
@@ -247,7 +251,7 @@ pub trait SnapshotStore: Send + Sync {
     }
 }
 
-/// The data of a stored snapshot, as [`SnapshotStore::open`] returns it. Each reader that can seek
+/// The data of a stored snapshot, as [`SnapshotStore::open`] returns it. Every seekable reader
 /// implements it, such as a file or a cursor.
 ///
 /// # Example
@@ -268,8 +272,8 @@ pub trait SnapshotData: Read + Seek + Send {}
 
 impl<T: Read + Seek + Send> SnapshotData for T {}
 
-/// Reads the log of a storage while the storage writes. A node with such a reader keeps only the
-/// end of its log in memory. It reads the rest for followers that lag behind.
+/// Reads a storage's log concurrently with writes. A node with such a reader keeps only the tail of
+/// its log in memory. It reads the rest for followers that lag behind.
 ///
 /// # Example
 ///
@@ -296,7 +300,8 @@ pub trait LogReader: Send + Sync {
     /// [`Batch::keep_from`] on.
     ///
     /// # Errors
-    /// If the storage no longer has the first one, or cannot read it. If it should have it, the
-    /// node takes a snapshot that covers the entries, and sends that.
+    /// If the first entry is no longer stored or cannot be read. If that entry should have been
+    /// available, the node takes a snapshot that covers the entries, and sends the snapshot
+    /// instead.
     fn entries(&self, first: u64, last: u64, bytes: usize) -> Result<Entries, StorageError>;
 }

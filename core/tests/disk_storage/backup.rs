@@ -69,7 +69,7 @@ fn a_backup_has_the_state_of_its_beginning_while_later_snapshots_replace_its_fil
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o77, 0);
     }
     let again = backup::save(node.backup().unwrap(), &file).unwrap_err();
-    assert!(again.to_string().contains("exists already"), "{again}");
+    assert!(again.to_string().contains("already exists"), "{again}");
 
     let on_disk = open(&folder.path().join("new"), 7);
     let storages: [Box<dyn Storage>; 2] = [Box::new(on_disk), Box::new(MemoryStorage::new())];
@@ -146,11 +146,11 @@ fn a_truncated_or_damaged_backup_is_refused_and_leaves_nothing() {
     ];
     let folder = folder();
     for (bytes, why) in [
-        (Vec::new(), "truncated in its head"),
+        (Vec::new(), "truncated in its header"),
         (sound[..third].to_vec(), "truncated, it has 131131 of"),
-        (flipped(0), "does not begin like a backup"),
-        (flipped(14), "of format 5"),
-        (flipped(20), "damaged in its head"),
+        (flipped(0), "is not a Biglock backup"),
+        (flipped(14), "has format 5"),
+        (flipped(20), "damaged in its header"),
         (flipped(HEAD), "damaged between bytes 51 and 65591"),
         (flipped(end - 5), "damaged between"),
         (swapped.concat(), "damaged between"),
@@ -309,7 +309,7 @@ fn a_complete_backup_is_never_deleted() {
     };
     let (text, name) = (error.to_string(), path.to_str().unwrap());
     assert!(
-        text.contains(name) && text.contains("exists already"),
+        text.contains(name) && text.contains("already exists"),
         "{text}"
     );
     assert!(fs::read(path).unwrap() == bytes);

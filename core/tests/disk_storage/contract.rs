@@ -275,7 +275,7 @@ fn each_wrong_storage_fails_for_its_reason() {
         ),
         (KeepsOldVotes, "the vote of", "without a vote"),
         (ForgetsTerms, "the term of", "a new term"),
-        (OverwritesFounders, "the founders stay", "a new term"),
+        (OverwritesFounders, "the initial members", "a new term"),
         (LimitsCommands, "accepts every batch", "too long"),
         (ForgetsTimes, "unchanged", "of all kinds"),
         (ForgetsSessions, "unchanged", "of all kinds"),
@@ -298,7 +298,7 @@ fn each_wrong_storage_fails_for_its_reason() {
             "within the log",
         ),
         (ForgetsLengths, "`snapshot_length`", "within the log"),
-        (NewNumberAtEachStart, "keeps its number", "the first batch"),
+        (NewNumberAtEachStart, "ID never changes", "the first batch"),
         (ForgetsRegistries, "has the registry", "a registry"),
         (MiscountsSnapshots, "returns its length", "within the log"),
         (
@@ -343,7 +343,7 @@ fn a_storage_must_be_empty_at_first_and_the_same_each_time() {
     let again = check_storage(|| Ok(used.clone())).unwrap_err();
     assert!(again.rule.starts_with("a new storage"), "{again}");
     let fresh = check_storage(|| Ok(MemoryStorage::new())).unwrap_err();
-    assert!(fresh.rule.starts_with("the founders stay"), "{fresh}");
+    assert!(fresh.rule.starts_with("the initial members"), "{fresh}");
 }
 
 /// Appends each batch to a file through a buffer, which only the drop flushes.

@@ -17,7 +17,7 @@ fn another_nodes_folder_is_refused_and_not_changed() {
         FILE,
         "belongs to node 1",
         "this is node 2",
-        "a folder of its own",
+        "a directory of its own",
     ] {
         assert!(error.contains(part), "{part:?} is not in {error:?}");
     }
@@ -205,10 +205,10 @@ fn a_path_that_cannot_be_a_folder_is_refused() {
     let folder = folder();
     let file = folder.path().join("file");
     fs::write(&file, "").unwrap();
-    let is_file = format!("{} exists and is not a folder (", file.display());
+    let is_file = format!("{} exists and is not a directory (", file.display());
     for path in [&file, &file.join("below"), &file.join("far/below")] {
         let error = refusal(path, 1);
-        let expected = format!("can't make the folder {}: {is_file}", path.display());
+        let expected = format!("can't create the directory {}: {is_file}", path.display());
         assert!(error.contains(&expected), "{error}");
     }
     let error = refusal(Path::new(""), 1);

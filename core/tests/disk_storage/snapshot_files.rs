@@ -72,7 +72,7 @@ fn a_folder_that_does_not_fit_is_refused_and_keeps_its_files() {
     assert!(refusal(&log, &empty).contains("it is missing"));
     assert!(refusal(&SharedStorage::default(), &own).contains("the storage is new"));
     drop(DiskStorage::open(&disk, 1).unwrap());
-    assert!(refusal(&log, &disk).contains("the folder of a `DiskStorage`"));
+    assert!(refusal(&log, &disk).contains("the directory of a `DiskStorage`"));
     let open = with_files(&log, &own);
     assert!(refusal(&log, &own).contains("is in use"));
     assert_eq!(run(open, "b").unwrap(), "ab");

@@ -303,7 +303,7 @@ fn each_wrong_state_fails_for_its_reason() {
         (OnlyTheLatestBookmark, "is kept", "is missing"),
         (OnlyReplacingBookmarks, "stores its bookmark", "twice"),
         (SkipsEmptyBatches, "is kept", "has no command"),
-        (NeverDeletes, "deletes the earlier", "stays beside"),
+        (NeverDeletes, "deletes the earlier", "was not deleted"),
         (CutsBookmarks, "whole", "only in part: 65535 of"),
         (BookmarksAsText, "unchanged", "no bookmark had"),
         (SortsAsText, "in the order", "several batches"),
@@ -339,5 +339,5 @@ fn a_check_that_could_find_nothing_fails() {
     let elsewhere = folder();
     let open = |_: &Path| List::open(Kind::Plain, elsewhere.path());
     let outside = check_state_on_disk(folder(), open, command, List::snapshot).unwrap_err();
-    assert!(outside.rule.contains("in its folder"), "{outside}");
+    assert!(outside.rule.contains("in its directory"), "{outside}");
 }

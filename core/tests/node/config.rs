@@ -73,7 +73,7 @@ fn election_timeouts_upside_down() {
     );
     assert_eq!(
         error.to_string(),
-        "the shortest election timeout, 301ms, is longer than the longest, 300ms"
+        "the minimum election timeout, 301ms, is longer than the maximum, 300ms"
     );
 }
 
@@ -85,7 +85,7 @@ fn no_heartbeat() {
     assert_eq!(error, ConfigError::NoHeartbeat);
     assert_eq!(
         error.to_string(),
-        "the heartbeat is zero: a tenth to a fifth of the shortest election timeout is usual"
+        "the heartbeat is zero: use a tenth to a fifth of the minimum election timeout"
     );
 }
 
@@ -105,8 +105,9 @@ fn a_heartbeat_that_is_too_slow() {
         assert_eq!(
             error.to_string(),
             format!(
-                "a heartbeat every {heartbeat:?} is too slow for election timeouts from 150ms: one \
-                 that is lost would start an election; make it at most half"
+                "a heartbeat every {heartbeat:?} is too slow for a minimum election timeout of \
+                 150ms: one lost heartbeat would start an election; make it at most half of that \
+                 timeout"
             )
         );
     }

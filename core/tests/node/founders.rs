@@ -82,7 +82,7 @@ fn a_new_node_is_reported_as_new() {
     );
     vote(&disk);
     let why = start(&disk, Config::new(1, [1, 2, 3])).expect_err(other);
-    assert!(why.contains("use a new storage and a number"), "{why}");
+    assert!(why.contains("use a new storage and an ID"), "{why}");
 }
 
 /// With another list, the node could elect itself in a term that the others share, and acknowledge

@@ -165,7 +165,7 @@ fn elections_that_keep_failing_cause_one_warning_that_names_the_setting() {
             let _ = node.election_turn(&mut outside, None).expect("it runs");
         });
         let warns = |line: &&String| {
-            line.contains("raise election_timeout_min") && line.contains("the votes split")
+            line.contains("raise election_timeout_min") && line.contains("split votes")
         };
         lines.iter().filter(warns).count()
     });

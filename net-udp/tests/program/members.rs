@@ -104,7 +104,7 @@ fn a_node_that_missed_a_change_starts_with_the_current_list() {
     cluster.run(&["members", "add", &four]).succeeded();
     cluster.expect(&["put", "a", "2"], "");
     let three = cluster.node(3, 4, &[]);
-    three.error_line(&["names the members 1, 2, 3, 4, but the stored ones, 1, 2, 3, count"]);
+    three.error_line(&["names the members 1, 2, 3, 4, but the stored members, 1, 2, 3, take"]);
     let only = servers(&[(3, &cluster.addresses[2])]);
     assert_eq!(
         run(&["get", "a", &only, "--timeout-ms=30000"]).stdout,

@@ -97,7 +97,7 @@ fn an_error_in_the_file_names_the_file_the_key_and_a_remedy() {
         ("data = \"x\"", &["`data` and `memory` exclude each other"]),
         (
             "election-timeout-max-ms = 0",
-            &["150ms, is longer than the longest"],
+            &["150ms, is longer than the maximum"],
         ),
         (
             "data = \"\"",
@@ -170,8 +170,8 @@ fn a_data_folder_that_cannot_be_one_is_refused() {
         "--peers=1=127.0.0.1:1",
     ];
     let on = |data: &str| run(&[&alone[..], &["--data", data]].concat());
-    on(&path).failed_with(&["exists and is not a folder (choose a path"]);
-    on(&format!("{path}/below")).failed_with(&["exists and is not a folder"]);
+    on(&path).failed_with(&["exists and is not a directory (choose a path"]);
+    on(&format!("{path}/below")).failed_with(&["exists and is not a directory"]);
     on("").misused(&["--data <DIR>"]);
     on("~/node-1").failed_with(&["`data` is ~/node-1", "only a shell replaces ~"]);
 }

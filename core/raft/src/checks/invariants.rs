@@ -70,7 +70,7 @@ impl Raft {
     }
 
     /// Checks the invariants of the state, which hold after every input. A `Node` does it at the
-    /// end of each critical section, in debug builds and checked builds.
+    /// end of each critical section, in debug builds and under the model checker.
     ///
     /// # Errors
     /// A description of the violated invariant.

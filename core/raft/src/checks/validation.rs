@@ -40,7 +40,8 @@ fn are_possible(members: &Members) -> bool {
 }
 
 impl Raft {
-    /// Why no correct node can have sent this message. `None` if it is possible.
+    /// Explains why a correct node could not have sent this message, or returns `None` if the
+    /// message is plausible.
     pub fn contradiction(&self, message: &Message) -> Option<&'static str> {
         if self.refuses_address(message) {
             // It changes nothing, and its sender learns why.

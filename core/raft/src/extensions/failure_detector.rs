@@ -27,7 +27,7 @@ use crate::{NodeId, Raft, Refusal, StepContext, Term, VoteResult};
 /// However many clients miss the leader, a follower asks this often per heartbeat interval at most.
 const MAX_CHECKS_PER_INTERVAL: u32 = 8;
 
-/// A question to the transport: has the process of this node ended?
+/// A request to the transport's failure detector: has the given node's process exited?
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ProcessCheck {
     /// The node.

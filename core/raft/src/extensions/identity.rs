@@ -39,9 +39,10 @@ use serde::{Deserialize, Serialize};
 use self::mismatch::Introduced;
 use crate::{MAX_MEMBERS, Members, NodeId, Payload, Raft, SessionRequest};
 
-/// The random number of a cluster. It is that of the data folder whose node first led it. Operators
-/// do not choose it, unlike the cluster number of a transport. If most members are lost, the
-/// cluster of the survivor gets a new one.
+/// A cluster's random ID, taken from the data directory of its first leader.
+///
+/// Unlike a transport's cluster number, it is not chosen by the operator. A cluster that is
+/// recovered from a surviving node after losing its majority gets a new ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u64);
 
@@ -62,23 +63,23 @@ impl ClusterId {
     }
 }
 
-/// The random number of a data folder.
+/// The random ID of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StorageId(pub u64);
 
 impl StorageId {
-    /// In place of the number of a folder that has lost acknowledged entries. No folder has it, so
-    /// its node is refused until it is removed and added again.
+    /// Replaces the ID of a data directory that has lost acknowledged entries. No real directory
+    /// has this ID, so the node is rejected until it is removed and added again.
     pub const LOST: StorageId = StorageId(0);
 }
 
-/// The identity of a cluster, as its log contains it.
+/// The IDs of a cluster and of its members' data directories, as recorded in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Registry {
-    /// The cluster.
+    /// The cluster's ID.
     pub cluster: ClusterId,
-    /// The data folder of each member. `None` if its storage has no number. A member that is
-    /// missing has not named its folder yet.
+    /// The ID of each member's data directory, or `None` if its storage has no ID. A member is
+    /// absent until it has reported its directory.
     pub folders: BTreeMap<NodeId, Option<StorageId>>,
 }
 
@@ -109,13 +110,13 @@ impl Registry {
 /// A registry, and the index of the entry that set it.
 pub type RegistryAt = (u64, Registry);
 
-/// The identity that a data folder contains.
+/// The identity that a data directory contains.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Identity {
-    /// The folder.
+    /// The data directory's ID.
     pub folder: StorageId,
-    /// The latest registry that the node knew to be committed. A copy of what the log or the
-    /// snapshot contains, because a node may vote before it has restored its snapshot.
+    /// The latest registry that the node knew to be committed. It duplicates data in the log or the
+    /// snapshot, because a node may vote before it has restored its snapshot.
     pub registry: Option<RegistryAt>,
 }
 
@@ -248,7 +249,7 @@ impl Identities {
 }
 
 impl Raft {
-    /// The data folder of this node, if its storage has a number.
+    /// The ID of this node's data directory, if its storage has one.
     pub fn folder(&self) -> Option<StorageId> {
         self.ext.identities.folder
     }

@@ -49,7 +49,8 @@ pub(super) struct Succession {
 }
 
 impl Raft {
-    /// Replaces the paper's random timeouts by slots, as `Config::ordered_succession` does.
+    /// Makes followers campaign in node ID order instead of after the paper's random timeouts. See
+    /// `Config::ordered_succession`.
     pub fn order_succession(&mut self) {
         self.ext.succession.is_ordered = true;
     }

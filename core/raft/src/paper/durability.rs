@@ -11,8 +11,8 @@ use std::mem::discriminant;
 use crate::extensions::events;
 use crate::{Batch, Body, HardState, Message, NodeId, Position, Raft, Suffix, Term};
 
-/// The number of a change to the persistent state. The loaded state has 0, and each change has the
-/// next number.
+/// The sequence number of a change to the persistent state. It is 0 for the loaded state, and
+/// increases by one with each change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct WriteId(pub u64);
 
@@ -117,7 +117,7 @@ impl Durability {
 impl Raft {
     /// The next write, if anything must be written and no write is in progress. It contains all
     /// changes since the previous write. So the writes reach the disk in the order of the changes,
-    /// and changes that arrive while the disk is busy share one sync.
+    /// and changes that arrive while the disk is busy share one fsync (group commit).
     pub fn take_write(&mut self) -> Option<Write> {
         let durability = &mut self.durability;
         if durability.writing.is_some() || durability.latest == durability.durable {

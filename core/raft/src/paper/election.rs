@@ -44,17 +44,18 @@ impl Raft {
     }
 }
 
-/// The voters that granted. A set instead of a counter, because the network may duplicate a vote.
+/// The voters that granted their vote. A set instead of a counter, because the network may
+/// duplicate a vote.
 pub type Voters = BTreeSet<NodeId>;
 
 /// The votes of a campaign.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Tally {
-    /// The voters that granted.
+    /// The voters that granted their vote.
     pub granted: Voters,
     /// The voters that refused, with the reason.
     pub refused: BTreeMap<NodeId, Refusal>,
-    /// When to repeat the request to voters that have not answered.
+    /// When to resend the request to voters that have not answered.
     pub ask_again: Time,
     /// The voters that refused because this node was removed from the cluster.
     pub removed: Voters,

@@ -204,8 +204,9 @@ impl Log {
         self.term_at(position.index) == Some(position.term)
     }
 
-    /// The entries from `first` on, up to `bytes` in total, but at least one if there is one.
-    /// Entries of one run are shared, others are copied.
+    /// The entries from `first` on, up to `bytes` in total, but at least one if there is one. The
+    /// result shares the log's memory if the entries are in one allocation, and is a copy
+    /// otherwise.
     ///
     /// # Panics
     /// If the entry at `first` is no longer in memory.
@@ -418,8 +419,8 @@ impl Hash for Log {
     }
 }
 
-/// Adds many entries, for example from a disk, in runs of limited size, so that their memory can be
-/// freed step by step.
+/// Adds many entries, for example from a disk, in allocations of limited size, so that their memory
+/// can be freed step by step.
 impl Extend<Entry> for Log {
     fn extend<I: IntoIterator<Item = Entry>>(&mut self, entries: I) {
         let mut entries = entries.into_iter();

@@ -69,11 +69,11 @@ pub struct Chunk {
     pub bytes: Bytes,
 }
 
-/// A snapshot that another node sends, and how much of it has arrived.
+/// A snapshot that is being received, and how much of it has arrived.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PartialSnapshot {
-    /// The term in which it is sent. Another leader may have other bytes for the same state, so a
-    /// partial snapshot is continued only in its term.
+    /// The term in which it is sent. Another leader may encode the same state differently, so a
+    /// snapshot transfer can only be resumed in the same term.
     pub term: Term,
     /// The metadata.
     pub head: SnapshotHead,
@@ -228,7 +228,8 @@ impl Raft {
         self.membership.compact_to(index);
     }
 
-    /// Entries that left the log. Dropping them may take long.
+    /// Takes the entries that were removed from the log. Freeing them may be slow, so drop them
+    /// outside the lock.
     pub fn take_discarded(&mut self) -> Vec<Entries> {
         std::mem::take(&mut self.discarded.0)
     }

@@ -14,7 +14,7 @@ use crate::{
     Stored, Term, VoteResult,
 };
 
-/// One node's Raft state machine: a plain value without threads or I/O.
+/// One node's Raft protocol logic: a sans-I/O state machine without threads.
 ///
 /// The inputs are [`receive`](Raft::receive), [`campaign`](Raft::campaign),
 /// [`count_votes`](Raft::count_votes), [`heartbeat`](Raft::heartbeat), [`propose`](Raft::propose)
@@ -144,7 +144,7 @@ impl Raft {
         );
         assert!(
             settings.election_timeout_min <= settings.election_timeout_max,
-            "the shortest election timeout must not exceed the longest"
+            "the minimum election timeout must not exceed the maximum"
         );
         // The settings already contain the founders.
         let (commit, members) = match &stored.snapshot {
@@ -269,7 +269,7 @@ impl Raft {
         self.applied = self.applied.max(index);
     }
 
-    /// The number of this node.
+    /// This node's ID.
     pub fn id(&self) -> NodeId {
         self.settings.id
     }

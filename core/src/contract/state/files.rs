@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-pub(super) const FILES: &str = "the check gets an empty folder, and can copy the files in it";
+pub(super) const FILES: &str = "the check gets an empty directory, and can copy the files in it";
 
 /// What a batch appends to a file is cut at so many places.
 const CUTS: usize = 16;

@@ -126,7 +126,8 @@ impl<T: PartialEq> History<T> {
         let first = first.unwrap_or(0);
         if found[0] < first {
             let (old, new) = (index(found[0]), index(first));
-            let observed = format!("the bookmark of entry {old} stays beside that of entry {new}");
+            let observed =
+                format!("the bookmark of entry {old} was not deleted by that of entry {new}");
             return Err(Violation::new(DELETES, observed));
         }
         if let Some(place) = (first..last).find(|place| found.binary_search(place).is_err()) {

@@ -14,10 +14,10 @@ use crate::node::{
 use crate::raft::{Change, NodeId, Position};
 use crate::{Outside, Term};
 
-/// The calls for async code. Each operation begins with the call, and continues if the future is
+/// The async API. Each operation starts when the method is called, and continues if the future is
 /// dropped. [`propose`](Node::propose) and [`call`](Node::call) return futures, too.
 impl Node {
-    /// As [`read_barrier`](Node::read_barrier), for async code.
+    /// The async version of [`read_barrier`](Node::read_barrier).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -36,42 +36,43 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// As [`read_barrier`](Node::read_barrier).
+    /// See [`read_barrier`](Node::read_barrier).
     pub fn read_barrier_async(
         &self,
     ) -> impl Future<Output = Result<(), ReadError>> + Send + Unpin + use<> {
         self.shared.begin_read(&mut Outside::caller())
     }
 
-    /// As [`confirm_leadership`](Node::confirm_leadership), for async code. The result refers to
+    /// The async version of [`confirm_leadership`](Node::confirm_leadership). The result refers to
     /// the time of this call, not to that of the first poll.
     ///
     /// # Errors
-    /// As [`confirm_leadership`](Node::confirm_leadership).
+    /// See [`confirm_leadership`](Node::confirm_leadership).
     pub fn confirm_leadership_async(
         &self,
     ) -> impl Future<Output = Result<Term, ConfirmError>> + Send + Unpin + use<> {
         self.begin_confirmation(&mut Outside::caller())
     }
 
-    /// As [`snapshot`](Node::snapshot), for async code.
+    /// The async version of [`snapshot`](Node::snapshot).
     ///
     /// # Errors
-    /// As [`snapshot`](Node::snapshot).
+    /// See [`snapshot`](Node::snapshot).
     pub fn snapshot_async(
         &self,
     ) -> impl Future<Output = Result<Position, Stopped>> + Send + Unpin + use<> {
         self.shared.begin_snapshot(&mut Outside::caller())
     }
 
-    /// As [`change_members`](Node::change_members), for async code.
+    /// The async version of [`change_members`](Node::change_members).
     ///
-    /// The change begins at once, unless the leader has to wait: for the first committed entry of
-    /// its term, for a learner that is promoted, or for the replies of the other voters if one is
-    /// removed. If the future is dropped before that, nothing is changed.
+    /// The change normally starts immediately. However, the leader may first have to commit an
+    /// entry of its own term, let a learner catch up before promoting it, or hear from the
+    /// remaining voters before removing one. Dropping the future during that wait cancels the
+    /// change.
     ///
     /// # Errors
-    /// As [`change_members`](Node::change_members).
+    /// See [`change_members`](Node::change_members).
     pub fn change_members_async(
         &self,
         change: &Change,
@@ -79,10 +80,10 @@ impl Node {
         MemberChange::new(&self.shared, ChangeRequest::Change(change.clone()))
     }
 
-    /// As [`force_change_members`](Node::force_change_members), for async code.
+    /// The async version of [`force_change_members`](Node::force_change_members).
     ///
     /// # Errors
-    /// As [`force_change_members`](Node::force_change_members).
+    /// See [`force_change_members`](Node::force_change_members).
     pub fn force_change_members_async(
         &self,
         change: &Change,
@@ -90,10 +91,10 @@ impl Node {
         MemberChange::new(&self.shared, ChangeRequest::Force(change.clone()))
     }
 
-    /// As [`move_member`](Node::move_member), for async code.
+    /// The async version of [`move_member`](Node::move_member).
     ///
     /// # Errors
-    /// As [`move_member`](Node::move_member).
+    /// See [`move_member`](Node::move_member).
     pub fn move_member_async(
         &self,
         id: u64,
@@ -103,10 +104,10 @@ impl Node {
         MemberChange::new(&self.shared, request)
     }
 
-    /// As [`transfer_leadership`](Node::transfer_leadership), for async code.
+    /// The async version of [`transfer_leadership`](Node::transfer_leadership).
     ///
     /// # Errors
-    /// As [`transfer_leadership`](Node::transfer_leadership).
+    /// See [`transfer_leadership`](Node::transfer_leadership).
     pub fn transfer_leadership_async(
         &self,
         to: u64,
@@ -115,10 +116,10 @@ impl Node {
         self.watch_transfer(to, self.shared.begin_transfer(&mut Outside::caller(), to))
     }
 
-    /// As [`force_transfer_leadership`](Node::force_transfer_leadership), for async code.
+    /// The async version of [`force_transfer_leadership`](Node::force_transfer_leadership).
     ///
     /// # Errors
-    /// As [`force_transfer_leadership`](Node::force_transfer_leadership).
+    /// See [`force_transfer_leadership`](Node::force_transfer_leadership).
     pub fn force_transfer_leadership_async(
         &self,
         to: u64,
@@ -136,7 +137,7 @@ impl Node {
         Operation::new(ended, move |seen| transferred(to, or_stopped(seen)?))
     }
 
-    /// As [`wait_for_leader`](Node::wait_for_leader), for async code. Use the timeout of your
+    /// The async version of [`wait_for_leader`](Node::wait_for_leader). Use the timeout of your
     /// executor, if you need one.
     ///
     /// # Errors
@@ -147,7 +148,7 @@ impl Node {
         Operation::Begun(self.watch(WaitCondition::Leader), or_stopped)
     }
 
-    /// As [`wait_for_change`](Node::wait_for_change), for async code.
+    /// The async version of [`wait_for_change`](Node::wait_for_change).
     ///
     /// # Errors
     /// If the node stops first.
@@ -158,7 +159,7 @@ impl Node {
         Operation::Begun(self.watch(WaitCondition::Change(seen)), or_stopped)
     }
 
-    /// As [`wait_for_applied`](Node::wait_for_applied), for async code.
+    /// The async version of [`wait_for_applied`](Node::wait_for_applied).
     ///
     /// # Errors
     /// If the node stops first.
@@ -170,7 +171,7 @@ impl Node {
         Operation::Begun(applied, |seen| or_stopped(seen).map(drop))
     }
 
-    /// As [`wait_until_stopped`](Node::wait_until_stopped), for async code.
+    /// The async version of [`wait_until_stopped`](Node::wait_until_stopped).
     pub fn wait_until_stopped_async(&self) -> impl Future<Output = Stopped> + Send + Unpin + use<> {
         let why = |seen| or_stopped(seen).err().unwrap_or(Stopped::Shutdown);
         Operation::Begun(self.watch(WaitCondition::Stop), why)

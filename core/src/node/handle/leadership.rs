@@ -34,9 +34,10 @@ impl Node {
     /// term has at most one leader, and later leaders have higher terms. Send it with every write
     /// to another system, which must refuse a token below the highest one that it has received.
     ///
-    /// The call costs one round of heartbeats, which concurrent calls share. It writes nothing to
-    /// the log, and returns unless the state machine or a callback blocks. It never relies on a
-    /// [lease](crate::Config::lease); other reads wait for the round, too, while it is in progress.
+    /// The call costs one round of heartbeats, which concurrent calls share, and writes nothing to
+    /// the log. It cannot hang unless the state machine or a callback blocks. It never relies on a
+    /// [lease](crate::Config::lease), and while its round is in progress, other reads wait for that
+    /// round too.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -115,8 +116,8 @@ impl Node {
     }
 
     /// Waits until the leadership differs from `seen`: until the term or its leader has changed.
-    /// The comparison runs under the lock, so a change before the call is not missed. The result
-    /// is the first such change, which later ones may have followed.
+    /// The comparison runs under the lock, so a change before the call is not missed. Returns the
+    /// first such change; more may have happened since.
     ///
     /// # Errors
     /// [`WaitError::TimedOut`] after `timeout`, if there is one; [`WaitError::Stopped`] if the node
@@ -131,12 +132,15 @@ impl Node {
             .await_other_leadership(&mut Outside::caller(), seen, timeout)
     }
 
-    /// Transfers the leadership to another voter (dissertation, 3.10), and returns when that node
-    /// is the leader. Call it on the leader. Until then nothing can be proposed. If the other node
-    /// does not win an election within the longest election timeout, this node stays the leader.
-    /// The other node first writes an empty entry, so one with a hung disk does not end the term. A
-    /// transfer to a node that does not reply or lacks many entries is refused;
-    /// [`force_transfer_leadership`](Node::force_transfer_leadership) tries it.
+    /// Transfers leadership to another voter (dissertation, 3.10), and returns once that node is
+    /// the leader. Call it on the leader.
+    ///
+    /// Proposals are rejected during the transfer. If the target does not win an election within
+    /// the maximum election timeout, this node remains the leader.
+    ///
+    /// The target must first write a no-op entry, so that a target with a hung disk cannot depose
+    /// the leader. The transfer is refused if the target is unresponsive or far behind;
+    /// [`force_transfer_leadership`](Node::force_transfer_leadership) tries anyway.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -155,18 +159,19 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// If the transfer cannot begin, fails, or the node stops.
+    /// If the transfer cannot start, fails, or the node stops.
     #[doc(alias = "LeadershipTransfer")]
     #[doc(alias = "MoveLeader")]
     pub fn transfer_leadership(&self, to: u64) -> Result<Leadership, TransferError> {
         self.shared.transfer(&mut Outside::caller(), NodeId(to))
     }
 
-    /// As [`transfer_leadership`](Node::transfer_leadership), also to a node that does not reply,
-    /// lacks many entries or writes slowly. If that node cannot win, this one may lose its term.
+    /// Like [`transfer_leadership`](Node::transfer_leadership), but also accepts a target that is
+    /// unresponsive, far behind or slow to write. This node may be deposed even if the target
+    /// cannot win.
     ///
     /// # Errors
-    /// As [`transfer_leadership`](Node::transfer_leadership).
+    /// See [`transfer_leadership`](Node::transfer_leadership).
     pub fn force_transfer_leadership(&self, to: u64) -> Result<Leadership, TransferError> {
         let (to, mut outside) = (NodeId(to), Outside::caller());
         let term = self.shared.force_transfer(&mut outside, to)?;
@@ -208,37 +213,37 @@ impl NodeThreads {
         self.await_within(outside, WaitCondition::Change(seen), timeout, changed)
     }
 
-    /// Transfers the leadership to `to`, and waits until the transfer succeeds or ends otherwise.
+    /// Transfers leadership to `to`, and waits until the transfer succeeds or ends otherwise.
     ///
     /// # Errors
-    /// If the transfer cannot begin, if it was given up and this node stays the leader, if a third
+    /// If the transfer cannot start, if it was aborted and this node stays the leader, if a third
     /// node became the leader, or if the node stopped.
     pub fn transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Leadership, TransferError> {
         let term = self.begin_transfer(outside, to)?;
         self.await_transfer(outside, to, term)
     }
 
-    /// Begins a transfer of the leadership, and returns the term in which it began. Its outcome is
-    /// visible in the [`Leadership`].
+    /// Starts a leadership transfer, and returns the term in which it began. Its outcome is visible
+    /// in the [`Leadership`].
     ///
     /// # Errors
-    /// If the transfer cannot begin, or the node stopped.
+    /// If the transfer cannot start, or the node stopped.
     pub fn begin_transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Term, TransferError> {
         self.start_transfer(outside, |state, now| state.transfer(now, to))
     }
 
-    /// As [`begin_transfer`](NodeThreads::begin_transfer), but also to a node that is silent or
-    /// lacks many entries.
+    /// Like [`begin_transfer`](NodeThreads::begin_transfer), but also accepts a target that is
+    /// unresponsive or far behind.
     ///
     /// # Errors
-    /// If the transfer cannot begin, or the node stopped.
+    /// If the transfer cannot start, or the node stopped.
     pub fn force_transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Term, TransferError> {
         self.start_transfer(outside, |state, now| state.force_transfer(now, to))
     }
 
-    /// If this node leads, transfers the leadership to the first voter that confirms the complete
-    /// log. Waits until this node knows the next leader, but not longer than the shortest election
-    /// timeout, and a second at most. Returns whether another node leads.
+    /// If this node is the leader, transfers leadership to the first voter that acknowledges the
+    /// whole log. Waits until the next leader is known, for at most the minimum election timeout or
+    /// one second, whichever is shorter. Returns whether another node is now the leader.
     ///
     /// [`Node::shutdown`] does this first. A program that stops a node in another way can call it.
     pub fn hand_over_leadership(&self, outside: &mut Outside) -> bool {
@@ -274,7 +279,7 @@ impl NodeThreads {
     /// Waits until the transfer to `to` that began in `term` succeeds or ends otherwise.
     ///
     /// # Errors
-    /// As [`transfer`](NodeThreads::transfer).
+    /// See [`transfer`](NodeThreads::transfer).
     pub fn await_transfer(
         &self,
         outside: &mut Outside,

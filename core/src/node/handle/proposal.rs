@@ -33,7 +33,7 @@ impl Node {
     ///
     /// # Errors
     /// If this node cannot propose the command, usually because it is not the leader. The command
-    /// is in no log then.
+    /// was not appended to any log.
     #[doc(alias = "Apply")]
     #[doc(alias = "client_write")]
     pub fn propose(&self, command: impl Into<Bytes>) -> Result<Proposal, ProposeError> {
@@ -60,7 +60,7 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// As [`propose`](Node::propose); `then` is not called then.
+    /// See [`propose`](Node::propose). On error, the callback is not called.
     pub fn propose_then(
         &self,
         command: impl Into<Bytes>,
@@ -110,8 +110,9 @@ impl Node {
         (handles.collect(), result)
     }
 
-    /// Proposes a request to a client session. A command that is sent again with the same sequence
-    /// number runs once, and returns the same reply (section 8; dissertation, 6.3).
+    /// Proposes a request in a client session. Sessions deduplicate retries: a command that is
+    /// resent with the same sequence number runs only once, and returns the same reply (section 8;
+    /// dissertation, 6.3).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -133,13 +134,13 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// As [`propose`](Node::propose).
+    /// See [`propose`](Node::propose).
     pub fn call(&self, request: SessionRequest) -> Result<SessionCall, ProposeError> {
         let proposal = self.propose_payload(Payload::Session(request.into()))?;
         Ok(SessionCall { proposal })
     }
 
-    /// The length of the longest command that can be proposed, in bytes.
+    /// The maximum size of a command, in bytes.
     pub fn max_command_bytes(&self) -> usize {
         let (monitor, outside) = (&self.shared.monitor, &mut Outside::caller());
         monitor.enter(outside, "look at the settings", |state| {
@@ -185,19 +186,19 @@ impl NodeThreads {
     }
 }
 
-/// A proposed command. It continues even if the handle is dropped.
+/// A pending proposal. Dropping this handle does not cancel the command.
 ///
 /// It is also a future with the same outcome as [`wait`](Proposal::wait), for async code.
-#[must_use = "what becomes of a proposal is known only by waiting for it"]
+#[must_use = "wait for the proposal to learn its outcome"]
 pub struct Proposal {
     index: u64,
     receiver: OneshotReceiver<Decided>,
 }
 
-/// A proposed request to a client session. It continues even if the handle is dropped.
+/// A pending request in a client session. Dropping this handle does not cancel the request.
 ///
 /// It is also a future with the same outcome as [`wait`](SessionCall::wait), for async code.
-#[must_use = "what becomes of a request is known only by waiting for it"]
+#[must_use = "wait for the request to learn its outcome"]
 pub struct SessionCall {
     pub(crate) proposal: Proposal,
 }
@@ -206,32 +207,34 @@ opaque_debug!(Proposal);
 opaque_debug!(SessionCall);
 
 impl Proposal {
-    /// The index of the command in the log, for [`Node::wait_for_applied`] on any node. Take it
-    /// before you wait, and use it only after a reply: without one, another entry may have it.
+    /// The command's log index, which you can pass to [`Node::wait_for_applied`] on any node. Read
+    /// it before you wait, but rely on it only after a successful reply: until then, a different
+    /// entry may be committed at this index.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// Waits for the outcome, and returns the reply of the state machine. The command is committed
-    /// then, and applied on this node. If this node cannot learn the outcome, or is the leader and
-    /// commits nothing, the wait ends after ten of the longest election timeouts with
-    /// [`Undecided::Unknown`]. So it does if the state is on disk, and the log of this node hangs.
-    /// A leader also waits for as long as a link of 0.8 Mbit/s needs to carry its longest waiting
-    /// command to all followers.
+    /// Waits until the command is committed and applied on this node, and returns the state
+    /// machine's reply.
     ///
-    /// A committed command waits for the state machine and for callbacks without a limit. If they
-    /// may block, use [`wait_for`](Proposal::wait_for).
+    /// The wait fails with [`Undecided::Unknown`] after `10 × election_timeout_max` if this node
+    /// cannot learn the outcome, if it is a leader that commits nothing, or if its state machine is
+    /// on disk and its log writes hang. A leader extends this limit by the time needed to send its
+    /// largest pending command to all followers at 0.8 Mbit/s.
+    ///
+    /// Once the command is committed, there is no time limit on the state machine and callbacks. If
+    /// they may block, use [`wait_for`](Proposal::wait_for).
     ///
     /// # Errors
-    /// If there is no reply. [`Undecided`] distinguishes whether the command was run.
+    /// If there is no reply. [`Undecided`] tells you whether the command was run.
     pub fn wait(self) -> Result<Bytes, Undecided> {
         self.wait_as(command)
     }
 
-    /// As [`wait`](Proposal::wait), for at most `timeout` of the machine's time.
+    /// Like [`wait`](Proposal::wait), for at most `timeout` of real time.
     ///
     /// # Errors
-    /// The proposal itself, if the time is up. It continues, and can be waited for again.
+    /// On timeout, returns the proposal, which is still pending and can be waited for again.
     pub fn wait_for(self, timeout: Duration) -> Result<Result<Bytes, Undecided>, Proposal> {
         self.wait_for_as(timeout, command)
     }
@@ -257,7 +260,7 @@ impl Proposal {
 }
 
 impl SessionCall {
-    /// As [`Proposal::index`]. A repeated request has a later index than its first run, so a node
+    /// Like [`Proposal::index`]. A retry has a higher index than the original request, so a node
     /// that has applied this index has run the command.
     pub fn index(&self) -> u64 {
         self.proposal.index
@@ -272,10 +275,10 @@ impl SessionCall {
         self.proposal.wait_as(session)
     }
 
-    /// As [`wait`](SessionCall::wait), for at most `timeout` of the machine's time.
+    /// Like [`wait`](SessionCall::wait), for at most `timeout` of real time.
     ///
     /// # Errors
-    /// The request itself, if the time is up. It continues, and can be waited for again.
+    /// On timeout, returns the request, which is still pending and can be waited for again.
     pub fn wait_for(
         self,
         timeout: Duration,

@@ -10,11 +10,13 @@ use crate::node::{NodeThreads, ReadError, Responder, Served, WaitCondition, Wait
 impl Node {
     /// Makes a read linearizable (section 8; dissertation, 6.4): when this returns, the state
     /// machine of this node has applied every command that was committed before the call. Works on
-    /// any node. It costs a message to the leader, and writes nothing to the log. It returns
-    /// unless the state machine or a callback blocks.
+    /// any node.
     ///
-    /// **It does not show that this node leads**: a deposed leader gets its answer from the next
-    /// one. Use [`confirm_leadership`](Node::confirm_leadership) for that.
+    /// The call costs a message to the leader, and writes nothing to the log. It cannot hang unless
+    /// the state machine or a callback blocks.
+    ///
+    /// **Success does not prove that this node is the leader**: a deposed leader gets its answer
+    /// from its successor. Use [`confirm_leadership`](Node::confirm_leadership) for that.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -30,8 +32,9 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// If no leader answers for several election timeouts, its index is not committed and, for a
-    /// state on disk, durable within ten, too many reads are waiting, or the node stops.
+    /// If no leader responds for several election timeouts, too many reads are pending, or the node
+    /// stops. Also if the read index is not committed on this node within ten election timeouts.
+    /// With an on-disk state machine, the log must be durable up to that index by then too.
     #[doc(alias = "ReadIndex")]
     #[doc(alias = "ensure_linearizable")]
     pub fn read_barrier(&self) -> Result<(), ReadError> {
@@ -40,9 +43,10 @@ impl Node {
     }
 
     /// Waits until the state machine of this node has applied the entry with this index, for at
-    /// most `timeout` of the machine's time. A client that has seen a reply on one node can read
-    /// its own write on another one in this way, without a message to the leader.
-    /// [`Proposal::index`](crate::Proposal::index) and
+    /// most `timeout` of real time.
+    ///
+    /// This provides read-your-writes consistency: a client can write on one node and read on
+    /// another without contacting the leader. [`Proposal::index`](crate::Proposal::index) and
     /// [`SessionCall::index`](crate::SessionCall::index) return the index of a write.
     ///
     /// ```
@@ -75,10 +79,10 @@ impl Node {
 }
 
 impl NodeThreads {
-    /// Begins a linearizable read.
+    /// Starts a linearizable read.
     ///
     /// # Errors
-    /// If it cannot begin; `caller` receives nothing then.
+    /// If it cannot start. In that case, `caller` receives nothing.
     pub fn read(&self, outside: &mut Outside, caller: Responder<Served>) -> Result<(), ReadError> {
         self.run_section(outside, "read", |state, now| state.read(now, caller))
     }

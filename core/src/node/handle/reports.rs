@@ -25,8 +25,7 @@ impl Node {
         self.shared.status(&mut Outside::caller())
     }
 
-    /// What the node has counted since it started, and its current numbers, for a metrics system.
-    /// Does not wait for disk or network.
+    /// The node's counters and gauges, for a metrics system. Does not wait for disk or network.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -52,8 +51,8 @@ impl Node {
         self.shared.threads()
     }
 
-    /// The value that the node's threads share: for model checkers, and to advance a
-    /// [manual clock](crate::Clock::manual) with `internals().monitor().tick(..)`.
+    /// The state shared by the node's threads. Use it for model checking, or to advance a [manual
+    /// clock](crate::Clock::manual) with `internals().monitor().tick(..)`.
     pub fn internals(&self) -> &NodeThreads {
         &self.shared
     }
@@ -71,8 +70,9 @@ impl NodeThreads {
         status
     }
 
-    /// The cluster to which the node belongs, and whether that is final. A new cluster serves
-    /// clients before it has an identity. Its only voter knows which one it will propose.
+    /// The ID of this node's cluster, and whether that ID is final. A new cluster serves clients
+    /// before its ID is committed. Until then, a node that is the only voter returns the ID that it
+    /// will propose.
     pub fn cluster_id(&self, outside: &mut Outside) -> (Option<ClusterId>, bool) {
         self.monitor
             .enter(outside, "look at the identity", |section| {
@@ -84,7 +84,7 @@ impl NodeThreads {
             })
     }
 
-    /// The counters of the node, and its current numbers.
+    /// The node's counters and gauges.
     pub fn metrics(&self, outside: &mut Outside) -> Metrics {
         self.monitor
             .enter(outside, "read the metrics", |section| section.metrics())

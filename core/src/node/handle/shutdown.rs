@@ -8,17 +8,19 @@ use crate::node::{Stopped, WaitCondition};
 impl Node {
     /// Shuts the node down: every waiting call returns [`Stopped::Shutdown`]. When this returns,
     /// all threads have ended, and a write in progress is complete. The storage contains everything
-    /// that the node has acknowledged. It can be called more than once and from several threads:
-    /// the first call does the work, the others return at once, perhaps before the first is done.
+    /// that the node has acknowledged.
     ///
-    /// It drops the storage, the transport and the state machine, also if other handles or futures
-    /// of this node exist. So it waits for a state machine that blocks. If a callback calls it, the
-    /// state machine may stay until the last handle is dropped.
+    /// This method can be called more than once and from several threads: the first call does the
+    /// work, the others return at once, perhaps before the first is done.
     ///
-    /// A leader first transfers its leadership to the first voter that confirms the complete log,
-    /// so that the cluster hardly notices. It waits for that until the shortest election timeout
-    /// has passed, and a second at most. There is no transfer if no other voter has confirmed an
-    /// entry of its term and replied lately, or if the handle is dropped instead.
+    /// Shutdown drops the storage, the transport and the state machine, even if other handles or
+    /// futures of this node still exist. It therefore waits for a blocked state machine. If you
+    /// shut down from a callback, the state machine may live until the last handle is dropped.
+    ///
+    /// To minimise downtime, a leader first transfers leadership to the first voter that
+    /// acknowledges the whole log. It waits at most the minimum election timeout or one second,
+    /// whichever is shorter. The transfer needs another voter that has responded recently and
+    /// acknowledged an entry of the current term. Simply dropping the handle skips the transfer.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -33,7 +35,7 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// The reason, if the node had already stopped for another reason.
+    /// If the node had already stopped for another reason, returns that reason.
     pub fn shutdown(&self) -> Result<(), Stopped> {
         // The transfer needs the node's own threads. With a manual clock its wait might not end.
         let is_own = self.joinable().iter().any(|thread| thread.is_current());

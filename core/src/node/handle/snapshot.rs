@@ -6,12 +6,13 @@ use crate::node::{NodeThreads, Responder, SnapshotTaken, Stopped};
 use crate::{Outside, Position};
 
 impl Node {
-    /// Takes a snapshot of the state machine now, independently of
-    /// [`Config::snapshot_after_bytes`](crate::Config::snapshot_after_bytes), and removes the
-    /// entries that it contains from the log. Returns the last entry that the snapshot contains,
-    /// once the snapshot is durable. If nothing was applied since the latest snapshot, returns that
-    /// one. A [joining](crate::Config::joining) node that does not know the members of its cluster
-    /// yet takes no snapshot. The call waits for as long as the disk hangs.
+    /// Takes a snapshot of the state machine now, regardless of
+    /// [`Config::snapshot_after_bytes`](crate::Config::snapshot_after_bytes), and compacts the log.
+    /// Returns the last entry that the snapshot contains, once the snapshot is durable.
+    ///
+    /// If nothing was applied since the latest snapshot, returns that snapshot's position. A
+    /// [joining](crate::Config::joining) node that does not know the members of its cluster yet
+    /// takes no snapshot. If the disk hangs, so does this call.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -27,8 +28,9 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// If the node stops. [`Stopped::SnapshotAbandoned`] if the disk has no room for the snapshot;
-    /// the node continues then. The next attempt begins one election timeout later at the earliest.
+    /// If the node stops. If the snapshot runs out of disk space, the error is
+    /// [`Stopped::SnapshotAbandoned`] and the node keeps running. It waits at least one election
+    /// timeout before another attempt.
     pub fn snapshot(&self) -> Result<Position, Stopped> {
         let mut outside = Outside::caller();
         self.shared.begin_snapshot(&mut outside).wait(&outside)
@@ -39,7 +41,7 @@ impl NodeThreads {
     /// Requests a snapshot.
     ///
     /// # Errors
-    /// If the node has stopped; `caller` receives nothing then.
+    /// If the node has stopped. In that case, `caller` receives nothing.
     pub fn snapshot(
         &self,
         outside: &mut Outside,

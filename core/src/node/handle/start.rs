@@ -20,13 +20,16 @@ use crate::{Inbox, Outside, Storage, StorageError, Transport};
 pub(crate) const APPLY_PAUSE: Duration = Duration::from_millis(2);
 
 impl Node {
-    /// Starts a node: loads the contents of `storage`, and spawns the election thread, the leader
-    /// thread, the disk thread, the apply thread, and the threads that `transport` needs to
-    /// receive. A storage with files for snapshots adds the snapshot thread and the transfer
-    /// thread. The number of threads does not depend on the size of the cluster. `state_machine`
-    /// must be freshly created: the node restores the latest snapshot into it, if there is one, and
-    /// replays the log after it. A [state on disk](StateMachine#a-state-on-disk) continues after
-    /// its last batch.
+    /// Starts a node from the contents of `storage`.
+    ///
+    /// `state_machine` must be freshly created: the node restores the latest snapshot into it, if
+    /// there is one, and replays the rest of the log. An [on-disk state
+    /// machine](StateMachine#a-state-on-disk) resumes after its last batch instead.
+    ///
+    /// The node spawns the election, leader, disk and apply threads, plus the threads that
+    /// `transport` needs for receiving. If the storage keeps snapshots in files, there is also a
+    /// snapshot thread, and a transfer thread for snapshot transfers. The number of threads does
+    /// not depend on the cluster size.
     ///
     /// If the storage is new, the node first writes the [members](Config::members) to it.
     ///
@@ -43,9 +46,9 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// If the settings are invalid, the storage cannot be read or belongs to a cluster with other
-    /// members, a state on disk does not fit the log, the transport cannot start, or the system
-    /// cannot create a thread. No thread keeps running then.
+    /// If the settings are invalid, the storage cannot be read or belongs to a cluster with
+    /// different members, an on-disk state machine does not match the log, the transport cannot
+    /// start, or the system cannot create a thread. No threads are left running after an error.
     pub fn start(
         config: Config,
         storage: impl Storage + 'static,
@@ -93,7 +96,7 @@ impl Node {
         let log_reader = snapshots.as_ref().and_then(|_| storage.log_reader());
         let mut stored = storage.load(&outside)?;
         if !stored.is_whole() {
-            let why = "the log that it loads does not begin where its snapshot ends";
+            let why = "the loaded log does not begin where its snapshot ends";
             return Err(StorageError::new(why).into());
         }
         if stored.founders.is_none() {
@@ -112,8 +115,9 @@ impl Node {
             tracing::warn!(
                 target: "biglock::node",
                 node = config.id.0,
-                "the configuration names the members {configured}, but the stored ones, {known}, \
-                 count: correct it, unless the members were changed while this node was down"
+                "the configuration names the members {configured}, but the stored members, \
+                 {known}, take precedence: correct the configuration, unless the membership \
+                 changed while this node was down"
             );
         }
         let mut random = fastrand::Rng::with_seed(config.seed.map_or_else(system_random, Ok)?);

@@ -9,21 +9,21 @@ use serde::{Deserialize, Serialize};
 use crate::Time;
 use crate::raft::Raft;
 
-/// The time from the proposal of an entry on a leader until the leader knows that it is committed,
-/// for the latest 512 proposals. Commands that were proposed together count once.
+/// Commit latency over the last 512 proposals, measured on the leader from proposal to commit.
+/// Commands that were proposed together count as one sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct CommitLatency {
-    /// The time within which half of them were committed.
+    /// The median.
     #[serde(rename = "median_us", with = "micros")]
     pub median: Duration,
-    /// The time within which 99 percent of them were committed.
+    /// The 99th percentile.
     #[serde(rename = "p99_us", with = "micros")]
     pub p99: Duration,
-    /// The longest of these times.
+    /// The maximum.
     #[serde(rename = "longest_us", with = "micros")]
     pub longest: Duration,
-    /// The number of measured commits, up to 512.
+    /// The number of samples, up to 512.
     pub commits: u64,
 }
 

@@ -12,7 +12,7 @@ use super::lost_logs::LostLogs;
 use crate::raft::{Message, NodeId, Raft};
 use crate::{StorageError, Time};
 
-/// How well the disk of a node works, and which followers do not write.
+/// The health of a node's disk, and which followers have stalled.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DiskStatus {
@@ -28,20 +28,19 @@ pub struct DiskStatus {
     pub failed_reads: u64,
     /// Whether stored data is damaged, and no snapshot has replaced it yet.
     pub damaged: bool,
-    /// On a leader: the members that reply, but have confirmed nothing new for three seconds and
-    /// have not caught up since.
+    /// On a leader: the members that respond, but went three seconds without acknowledging a new
+    /// entry and have not caught up since.
     pub stalled_followers: BTreeSet<NodeId>,
-    /// Whether the latest attempt at a snapshot has found no room. The log grows until one
-    /// succeeds. The serialized form does not have it.
+    /// Whether the latest snapshot attempt ran out of disk space. The log grows until a snapshot
+    /// succeeds. Not serialized.
     #[serde(skip)]
     pub lacks_room: bool,
-    /// The number of snapshots that have found no room since the node started. The serialized form
-    /// does not have it.
+    /// The number of snapshots that ran out of disk space since the node started. Not serialized.
     #[serde(skip)]
     pub abandoned_snapshots: u64,
 }
 
-/// Whether a disk keeps up. The limits grow by a second for each 10 MB in a write.
+/// Whether a disk is keeping up. The thresholds below increase by one second per 10 MB in a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum DiskCondition {

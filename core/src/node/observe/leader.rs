@@ -10,41 +10,41 @@ use serde::{Deserialize, Serialize};
 use crate::Time;
 use crate::raft::{GaveUp, Mismatch, NodeId, Raft, Refusal, Role, Term};
 
-/// The reason why a node knows no leader.
+/// Why a node has no known leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum NoLeader {
-    /// It waits for a message from a leader, or for its own election timeout (5.2).
+    /// The node is waiting for a message from a leader, or for its own election timeout (5.2).
     Waiting {
         /// The time until it starts an election.
         campaigns_in: Duration,
     },
-    /// It was the leader, and stepped down because it received no messages from a majority
-    /// (dissertation, 6.2) of voters that write. It starts an election after its election timeout.
+    /// The node stepped down as leader because it did not hear from a majority of voters that can
+    /// write to their logs (dissertation, 6.2). It starts an election after its election timeout.
     LostQuorum {
         /// The time until it starts an election.
         campaigns_in: Duration,
     },
-    /// It was the leader, and stepped down because a write took so long that it considers its disk
+    /// The node stepped down as leader because a write took so long that it considers its disk
     /// stuck.
     StuckDisk,
-    /// It does not vote, and waits for a message from a leader.
+    /// The node is not a voter, and is waiting to hear from a leader.
     NotAVoter,
-    /// It asks the voters whether they would elect it, and has no majority yet (dissertation, 9.6).
+    /// The node is running a pre-vote, and has no majority yet (dissertation, 9.6).
     PreVotesMissing(Votes),
-    /// Its own vote is not durable yet. It cannot win before that.
+    /// The node cannot win until its vote for itself is durable.
     VoteNotDurable,
-    /// It asks for votes, and has no majority yet (5.2).
+    /// The node is requesting votes, and has no majority yet (5.2).
     VotesMissing(Votes),
     /// The node has stopped.
     Stopped {
         /// The reason.
         why: String,
     },
-    /// It was removed from the cluster: its log shows the removal, or the voters refused it for
-    /// this reason.
+    /// The node was removed from the cluster: its log shows the removal, or the voters refused
+    /// their votes for this reason.
     Removed,
-    /// These members do not accept its data folder, or it does not accept theirs.
+    /// These members reject this node's data directory, or this node rejects theirs.
     Mismatched(BTreeMap<NodeId, Mismatch>),
 }
 
@@ -164,7 +164,7 @@ impl fmt::Display for Votes {
     }
 }
 
-/// The leader that a node lost last, and the reason.
+/// The leader that a node most recently lost, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LostLeader {
@@ -174,7 +174,7 @@ pub struct LostLeader {
     pub term: Term,
     /// The reason.
     pub why: LeaderLoss,
-    /// How long ago that was.
+    /// The time since the leader was lost.
     #[serde(rename = "ago_us", with = "micros")]
     pub ago: Duration,
 }
@@ -183,7 +183,7 @@ pub struct LostLeader {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LeaderLoss {
-    /// No message arrived from it for an election timeout (5.2).
+    /// No message arrived from the leader for an election timeout (5.2).
     NoHeartbeat,
     /// The node itself led, and stepped down because it received no messages from a majority
     /// (dissertation, 6.2).
@@ -192,11 +192,11 @@ pub enum LeaderLoss {
     StuckDisk,
     /// The node itself led, and was removed from the cluster (dissertation, 4.2.2).
     Removed,
-    /// It transferred the leadership to this node (dissertation, 3.10).
+    /// The leader transferred leadership to the given node (dissertation, 3.10).
     Transferred(NodeId),
-    /// This node sent a message with a higher term (5.1).
+    /// The given node sent a message with a higher term (5.1).
     HigherTerm(NodeId),
-    /// The transport reported that its process has ended.
+    /// The transport's failure detector reported that the leader's process has exited.
     ProcessEnded,
 }
 

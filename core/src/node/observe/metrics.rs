@@ -8,26 +8,26 @@ use serde::{Deserialize, Serialize};
 
 use super::disk::{DiskCondition, DiskStatus};
 
-/// A number of a node, with all that a metrics system wants to know about it.
+/// One of a node's metrics, with the metadata needed to export it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Metric {
-    /// Its name by the conventions of Prometheus.
+    /// The name, following Prometheus conventions.
     pub name: &'static str,
-    /// What it counts.
+    /// A description of the metric.
     pub help: &'static str,
-    /// Whether it only grows.
+    /// Whether it is a counter or a gauge.
     pub kind: MetricKind,
-    /// The number. Times are in seconds.
+    /// The value. Durations are in seconds.
     pub value: f64,
 }
 
-/// The kind of a [`Metric`]. Its text is the name that Prometheus uses.
+/// The kind of a [`Metric`]. `Display` prints the Prometheus type name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricKind {
-    /// It only grows, from 0 when the node starts.
+    /// A value that starts at 0 when the node starts, and only increases.
     Counter,
-    /// It may grow and shrink.
+    /// A value that can go up and down.
     Gauge,
 }
 
@@ -63,9 +63,10 @@ macro_rules! metrics {
         #[doc = $help:literal] $(#[$serde:meta])?
         $kind:ident $field:ident: $type:ty = $name:literal,
     )*) => {
-        /// What a node has counted since it started, and its current numbers. All are from the same
-        /// moment. The serialized form leaves out `apply_blocked` and those that begin with `disk_`,
-        /// which the status has, too. It also leaves out `commands_skipped`.
+        /// A node's counters and gauges, all sampled at the same moment.
+        ///
+        /// Serialization omits `commands_skipped`. It also omits `apply_blocked` and the `disk_`
+        /// fields, which are available in the node's status.
         ///
         /// This prints them in the text format of Prometheus:
         ///
@@ -93,7 +94,7 @@ macro_rules! metrics {
         }
 
         impl Metrics {
-            /// All numbers with their names, in the order of the fields.
+            /// All metrics with their names, in field order.
             pub fn all(&self) -> impl Iterator<Item = Metric> + use<> {
                 [$(Metric {
                     name: $name,
@@ -199,7 +200,7 @@ metrics! {
 }
 
 impl Metrics {
-    /// The same numbers, with those of this disk.
+    /// Returns these metrics with the `disk_` fields taken from `disk`.
     pub fn with_disk(self, disk: &DiskStatus) -> Metrics {
         Metrics {
             disk_hung: u64::from(disk.condition == DiskCondition::Hung),

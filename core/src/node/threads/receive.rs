@@ -71,9 +71,9 @@ impl NodeThreads {
         (dropped.len(), dropped.last().map(|(why, _)| *why))
     }
 
-    /// Makes a follower [check the process](crate::Transport::check_process) of its leader now.
-    /// A transport calls this for a client that misses the leader. It does not block, the checks
-    /// are limited in rate, and a leader that runs is not affected.
+    /// Makes a follower run its [failure detector](crate::Transport::check_process) on the leader
+    /// now. A transport calls this when a client cannot reach the leader. The call does not block,
+    /// is rate-limited, and does not affect a live leader.
     pub fn check_leader(&self, outside: &mut Outside) {
         self.run_section(outside, "check the leader", |section, now| {
             section.check_leader(now);

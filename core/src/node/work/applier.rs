@@ -339,7 +339,7 @@ fn no_snapshot(index: u64) -> impl FnOnce(BoxError) -> RestoreError {
 /// The reply to an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// The entry is no command: it is the no-op of a term, or a change of the members.
+    /// The entry is not a command, but a new leader's no-op or a membership change.
     Nothing,
     /// The reply of the state machine.
     Command(Bytes),

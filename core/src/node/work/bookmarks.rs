@@ -267,12 +267,12 @@ pub enum ResumeError {
         "a later release of Biglock wrote the bookmarks of the state machine: install that release"
     )]
     LaterRelease,
-    /// The state contains entries that the log lacks. The storage is new, or an old copy.
+    /// The state contains entries that the log lacks. The storage is either new or an old copy.
     #[error(
         "the state machine is ahead of the log: it has applied entry {state}, and the log ends at \
-         entry {log}. The storage is new, or older than the state: start the node with the storage \
-         that belongs to this state. If that is lost, remove the node from its cluster, and add it \
-         again with an empty storage and an empty state"
+         entry {log}. The storage is new, or older than the state: start the node with the \
+         storage that belongs to this state. If that storage is lost, remove the node from its \
+         cluster, and add it again with an empty storage and an empty state"
     )]
     #[non_exhaustive]
     Ahead {
@@ -283,8 +283,8 @@ pub enum ResumeError {
     },
     /// The state belongs to another cluster.
     #[error(
-        "the state machine belongs to another cluster: to {:016x}, and the log to {:016x}; \
-         {REMEDY}",
+        "the state machine belongs to another cluster: its cluster ID is {:016x}, but the log's \
+         is {:016x}; {REMEDY}",
         state.0,
         log.0
     )]
@@ -295,7 +295,7 @@ pub enum ResumeError {
         /// The cluster of the log.
         log: ClusterId,
     },
-    /// The last entry in the state is no entry of this log.
+    /// The last entry that the state machine applied does not match this log.
     #[error(
         "the state machine belongs to another log: this one has no such entry {} of {}; {REMEDY}",
         state.index,

@@ -182,7 +182,7 @@ impl CommandNotes {
             Err(error) => tracing::warn!(
                 target: "biglock::disk",
                 "cannot write commands.biglock ({error}), so the next start may not notice a \
-                 changed command type: check the data folder and the room on its disk"
+                 changed command type: check the data directory and the free disk space"
             ),
         }
     }

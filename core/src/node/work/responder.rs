@@ -5,9 +5,9 @@ use crate::lock::{OneshotReceiver, Promise, catch_panic, opaque_debug, promise};
 use crate::node::{Leadership, ReadError, Reply, Stopped, Undecided};
 use crate::raft::Position;
 
-/// How a caller receives a result: through a cell in which it waits, or through a callback.
+/// How a caller receives a result: through a oneshot channel or a callback.
 pub enum Responder<T> {
-    /// The caller waits for this promise.
+    /// The result is sent through this oneshot channel.
     Promise(Promise<T>),
     /// This function is called without the lock, by the thread that has the result. It must be
     /// short. If it panics, the node logs that and continues.
@@ -20,7 +20,7 @@ opaque_debug!(Responder<T> where T);
 type Then<T> = Box<dyn FnOnce(&Outside, T) + Send>;
 
 impl<T> Responder<T> {
-    /// A promise, and the half on which the caller waits.
+    /// Creates a responder backed by a oneshot channel, and the receiver to wait on.
     pub fn promise() -> (Responder<T>, OneshotReceiver<T>) {
         let (promise, receiver) = promise();
         (Responder::Promise(promise), receiver)

@@ -36,7 +36,7 @@ pub(crate) fn migrate(
     _: Option<&LastWrites>,
 ) -> Result<Option<String>, StorageError> {
     let why = "an earlier version of Biglock wrote this database, and this program can't read it; \
-        build it with the feature `redb` of the package `biglock`, which moves the contents into \
+        build it with the feature `redb` of the package `biglock`, which migrates the contents to \
         the current format";
     migration::run(shared, id, |file| {
         Err(crate::disk::error::refused(file, why))

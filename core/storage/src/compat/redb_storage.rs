@@ -12,7 +12,7 @@ use crate::{DiskStorage, LogReader, SnapshotStore, Storage, StorageError};
 /// The former name of [`DiskStorage`]. It opens the same folders.
 #[doc(hidden)]
 #[derive(Debug)]
-#[deprecated(note = "renamed to `DiskStorage`, which needs no feature for new folders")]
+#[deprecated(note = "renamed to `DiskStorage`, which needs no feature for new data directories")]
 pub struct RedbStorage(DiskStorage);
 
 impl RedbStorage {

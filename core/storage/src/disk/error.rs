@@ -93,7 +93,7 @@ pub(crate) fn unknown_format(version: u8, known: &str) -> String {
 /// Why the node `id` refuses the log of `owner`.
 pub(crate) fn other_owner(owner: NodeId, id: NodeId) -> String {
     format!(
-        "it belongs to {owner}, and this is {id}; correct the id, or give this node a folder of \
-         its own"
+        "it belongs to {owner}, and this is {id}; correct the id, or give this node a directory \
+         of its own"
     )
 }

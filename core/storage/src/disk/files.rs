@@ -126,7 +126,7 @@ impl RealFolder {
     pub(super) fn lock(path: &Path, names: &[&str]) -> Result<(Self, Vec<FileLock>), StorageError> {
         let remedy = "choose a path where this user may create files";
         let folder = RealFolder::make(path)
-            .map_err(|cause| failed("make the folder", path, cause, remedy))?;
+            .map_err(|cause| failed("create the directory", path, cause, remedy))?;
         let locks = names.iter().map(|name| FileLock::take(path, name));
         Ok((folder, locks.collect::<Result<_, _>>()?))
     }
@@ -226,7 +226,7 @@ fn make(folder: &Path) -> io::Result<()> {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
             // Another process may have created it.
             Err(_) if !path.is_dir() => {
-                let what = format!("{} exists and is not a folder", path.display());
+                let what = format!("{} exists and is not a directory", path.display());
                 return Err(io::Error::new(ErrorKind::AlreadyExists, what));
             }
             _ => sync(above(path))?,
@@ -262,15 +262,15 @@ impl FileLock {
     /// Locks a file of the folder, which it creates if necessary.
     fn take(folder: &Path, name: &str) -> Result<FileLock, StorageError> {
         let path = folder.join(name);
-        let remedy = "check that this user may write to the folder";
+        let remedy = "check that this user may write to the directory";
         let fail = |cause| failed("lock", &path, cause, remedy);
         let opened = when_released(|| read_write().create(true).truncate(false).open(&path));
         let file = opened.map_err(fail)?;
         match file.try_lock() {
             Ok(()) => Ok(FileLock(file)),
             Err(TryLockError::WouldBlock) => Err(StorageError::new(format!(
-                "{} is in use: another node runs on it; stop that one, or give this one a folder \
-                 of its own",
+                "{} is in use: another node is running on it; stop that node, or give this one a \
+                 directory of its own",
                 folder.display()
             ))),
             Err(TryLockError::Error(cause)) => Err(fail(cause)),

@@ -46,7 +46,7 @@ pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, Storag
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes).map_err(unreadable(&path))?;
     let Some((version, checksum, payload)) = split(&bytes) else {
-        return Err(damaged(&path, "it does not begin like an identity"));
+        return Err(damaged(&path, "it is not a Biglock identity file"));
     };
     if version != VERSION {
         let why = format!("it is of format {version}; use the version of Biglock that wrote it");
@@ -58,7 +58,8 @@ pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, Storag
     let (owner, identity): (NodeId, Identity) =
         codec::decode(payload).map_err(|why| damaged(&path, why))?;
     if owner != node {
-        let why = format!("it belongs to {owner}, and this is {node}; move only whole folders");
+        let why =
+            format!("it belongs to {owner}, and this is {node}; move only whole data directories");
         return Err(refused(&path, why));
     }
     Ok(identity)

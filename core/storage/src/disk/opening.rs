@@ -31,21 +31,21 @@ const LOCKED: &[&str] = if cfg!(windows) {
 };
 
 impl DiskStorage {
-    /// Opens the folder of a node. If the folder does not exist or is empty, creates the storage of
-    /// a new node, which is durable when this returns.
+    /// Opens a node's data directory. If the directory is missing or empty, initialises it for a
+    /// new node, and makes it durable before returning.
     ///
     /// Reads and checks the whole log. If a crash interrupted the last write, that write is
     /// [dropped](DiskStorage::dropped).
     ///
     /// Earlier versions wrote a database, `biglock.redb`. With the feature `redb`, its contents are
-    /// moved into the files of this storage, and it is deleted. Earlier versions cannot use the
-    /// folder after that.
+    /// migrated to the current format, and the database is deleted. Earlier versions cannot use the
+    /// directory after that.
     ///
     /// # Errors
-    /// If the folder cannot be created, read or written; if this or another process uses it; if it
-    /// belongs to another node; if another version wrote it; if anything in it is damaged, missing,
-    /// or older than what was acknowledged. Nothing in the folder is changed then. Also if the
-    /// folder has a database of an earlier version, and the feature `redb` is off.
+    /// If the directory cannot be created, read or written, is already in use by any process,
+    /// belongs to another node, or has an unsupported format. Also if any of its data is corrupt,
+    /// missing, or older than what the node acknowledged. These errors leave the directory
+    /// unchanged. A `biglock.redb` database is an error too, unless the `redb` feature is enabled.
     pub fn open(
         path: impl AsRef<Path>,
         id: impl Into<NodeId>,
@@ -137,7 +137,7 @@ fn create_log(
             path.display(),
         )));
     }
-    let remedy = "check that the disk has room and that this user may write to the folder";
+    let remedy = "check the free disk space, and that this user may write to the directory";
     Segment::create(folder, &State::new(id), &[])
         .map_err(|cause| failed("make", &path, cause, remedy))?;
     Ok(1)

@@ -69,7 +69,7 @@ pub fn salvage(path: &Path, id: NodeId) -> Result<Option<Salvaged>, StorageError
         return Ok(None);
     }
     if kept == 0 {
-        let why = "it has no sound snapshot, and its log lacks the first entry: use a backup";
+        let why = "it has no intact snapshot, and its log lacks the first entry: use a backup";
         return Err(refused(path, why));
     }
     log.rewrite(&*folder, &segments, id, base, entries)

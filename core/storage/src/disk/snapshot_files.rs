@@ -19,11 +19,12 @@ use super::snapshot::store::Snapshots;
 use super::space::{large_files, old_files, shortage};
 use crate::{LogReader, SnapshotStore, Storage, StorageError};
 
-/// Adds the snapshot files of [`DiskStorage`](crate::DiskStorage) to a storage of your own.
+/// Adds the snapshot files of [`DiskStorage`](crate::DiskStorage) to your own storage.
 ///
-/// Without files, a snapshot is part of a [`Batch`], and no entry or vote is written until that
-/// batch is durable. With them, other threads write the snapshot, and your storage gets it without
-/// its data. It must return that snapshot from `load`, like any other.
+/// Without this wrapper, a snapshot's data is part of a [`Batch`], so it blocks all writes of
+/// entries and votes until it is durable. With the wrapper, background threads write the data to a
+/// file, and your storage receives only the snapshot's metadata. `load` must return that snapshot
+/// like any other.
 ///
 /// ```
 /// use biglock::{MemoryStorage, WithSnapshotFiles};
@@ -34,10 +35,11 @@ use crate::{LogReader, SnapshotStore, Storage, StorageError};
 /// ```
 ///
 /// A storage that already has a snapshot with data may be wrapped, too. From the next snapshot on,
-/// the folder is a part of the storage, and the node does not start without it.
+/// the directory is a part of the storage, and the node does not start without it.
 ///
-/// If both share a disk, a snapshot can take the last room. Let your storage return
-/// [`StorageError::no_room`] then: unfinished snapshots are deleted, and it gets the batch again.
+/// If the log and the snapshots share a disk, a snapshot can use up the remaining space. Your
+/// storage should then return [`StorageError::no_room`]. The wrapper deletes unfinished snapshots
+/// and retries the batch.
 pub struct WithSnapshotFiles<S> {
     storage: S,
     shared: Shared,
@@ -50,11 +52,11 @@ pub struct WithSnapshotFiles<S> {
 }
 
 impl<S: Storage> WithSnapshotFiles<S> {
-    /// Keeps the snapshots of `storage` in the folder at `path`, which it creates if necessary.
-    /// Each node needs a folder of its own.
+    /// Keeps the snapshots of `storage` in the directory at `path`, which it creates if necessary.
+    /// Each node needs a directory of its own.
     ///
     /// # Errors
-    /// If the folder cannot be created, is in use, or is that of a `DiskStorage`.
+    /// If the directory cannot be created, is in use, or belongs to a `DiskStorage`.
     pub fn open(storage: S, path: impl AsRef<Path>) -> Result<Self, StorageError> {
         let (folder, locks) = RealFolder::lock(path.as_ref(), &[LOCK])?;
         let (sizes, clock) = (Sizes::default(), Clock::monotonic());
@@ -73,7 +75,7 @@ impl<S: Storage> WithSnapshotFiles<S> {
     ) -> Result<Self, StorageError> {
         if !segment::list(&*folder)?.is_empty() {
             let why =
-                "it is the folder of a `DiskStorage`; give the snapshots a folder of their own";
+                "it is the directory of a `DiskStorage`; give the snapshots their own directory";
             return Err(refused(&folder.path(""), why));
         }
         if let Err(error) = old_files::delete_all(&*folder) {
@@ -101,8 +103,8 @@ impl<S: Storage> WithSnapshotFiles<S> {
         let (folder, path) = (&self.shared.folder, self.shared.folder.path(""));
         let names = folder.names().map_err(unreadable(&path))?;
         if names.iter().any(|name| format::is_complete(name)) {
-            let why = "it has a snapshot, but the storage is new; open the storage that belongs to \
-                       it, or give a new node a new folder";
+            let why = "it has a snapshot, but the storage is new; open the storage that belongs \
+                to it, or give a new node a new directory";
             return Err(refused(&path, why));
         }
         Ok(())

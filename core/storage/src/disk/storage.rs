@@ -22,8 +22,8 @@ use super::{background, identity};
 use crate::error::means_no_room;
 use crate::{LogReader, SnapshotStore, Storage, StorageError};
 
-/// A storage on disk, in a folder of its own. It keeps the term, the vote, the log and the latest
-/// snapshot. What it has written survives a crash of the machine.
+/// Durable storage in a data directory. It holds the term, the vote, the log and the latest
+/// snapshot. Completed writes survive a machine crash.
 ///
 /// ```
 /// use biglock::DiskStorage;
@@ -38,16 +38,17 @@ use crate::{LogReader, SnapshotStore, Storage, StorageError};
 /// # }
 /// ```
 ///
-/// A write appends one record to a log, and syncs it with one `fdatasync`. After an error every
-/// further write fails too. Opening the folder again reads what reached the disk. On a full disk,
-/// snapshots give way to the log: they fail with [`StorageError::no_room`], which harms nothing.
+/// Each write appends one record to a log and calls `fdatasync` once. After an error, all further
+/// writes fail too; reopening the directory recovers whatever reached the disk. When the disk is
+/// full, the log takes priority, and snapshots fail harmlessly with [`StorageError::no_room`].
 ///
-/// On Unix, only the owner may use the folders and files that the storage creates. Existing ones
-/// keep their permissions. Durability is tested on Linux.
+/// On Unix, only the owner may use the directories and files that the storage creates. Existing
+/// ones keep their permissions. Durability is tested on Linux.
 ///
-/// **The folder is the node's memory.** A node that returns without its folder, or with an old
-/// copy, may vote twice in a term and forget what it acknowledged. Its cluster refuses it if it can
-/// [recognise](Storage::identity) it. Remove the node, and let it join with an empty folder.
+/// **Do not delete or roll back a member's data directory.** A node that restarts without its data,
+/// or with an old copy, may vote twice in a term and forget entries that it acknowledged. The
+/// cluster rejects such a node if it can [detect](Storage::identity) the loss. Remove the node from
+/// the cluster, and add it again with an empty directory.
 pub struct DiskStorage {
     pub(super) shared: Shared,
     pub(super) numbers: WriteNumbers,
@@ -94,18 +95,18 @@ impl DiskStorage {
         self.shared.monitor.clone()
     }
 
-    /// Whether the folder belongs to a new node: it was created or empty when it was opened, and
+    /// Whether the directory belongs to a new node: it was created or empty when it was opened, and
     /// nothing was written since.
     pub fn is_new(&self) -> bool {
         self.state.now == Progress::default()
     }
 
-    /// A sentence about the write that [`open`](DiskStorage::open) dropped because a crash had
-    /// interrupted it, if there was one. The sentence is also logged as a warning.
+    /// Describes the torn write that [`open`](DiskStorage::open) discarded after a crash, if there
+    /// was one. The same text is logged as a warning.
     ///
-    /// An interrupted write was not acknowledged. But after a power failure, the storage cannot
-    /// distinguish it from an acknowledged last write that the disk has damaged. There may also be
-    /// no trace of such a write.
+    /// A torn write was never acknowledged, so discarding it is safe. After a power failure,
+    /// however, an acknowledged final write that the disk has corrupted looks the same as a torn
+    /// one. Such a write may also vanish without a trace.
     pub fn dropped(&self) -> Option<&str> {
         self.dropped.as_deref()
     }

@@ -10,12 +10,13 @@ use super::{Identities, differ, remember};
 use crate::extensions::upgrade::UpgradeMessage;
 use crate::{Body, ClusterId, Message, NodeId, Raft, StepContext, StorageId, Term};
 
-/// The cluster and the data folder that a request is meant for. What is unknown matches everything.
+/// The cluster and the data directory that a request is meant for. A field that is `None` matches
+/// anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ExpectedIdentity {
     /// The cluster of the sender.
     pub cluster: Option<ClusterId>,
-    /// The data folder by which the sender knows the receiver.
+    /// The data directory that the sender has on record for the receiver.
     pub folder: Option<StorageId>,
 }
 

@@ -9,41 +9,41 @@ use serde::{Deserialize, Serialize};
 use super::{Identities, differ};
 use crate::{Body, ClusterId, MAX_MEMBERS, NodeId, Raft, Registry, StepContext, StorageId};
 
-/// What a node reports to another one about itself.
+/// The identity that a node reports to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Introduction {
     /// Its cluster, if it knows that its registry is committed.
     pub cluster: Option<ClusterId>,
-    /// Its data folder.
+    /// Its data directory.
     pub folder: Option<StorageId>,
     /// Whether the receiver is in its registry.
     pub member: bool,
-    /// The data folder by which it knows the receiver.
+    /// The data directory that it has on record for the receiver.
     pub yours: Option<StorageId>,
     /// Whether the receiver should introduce itself, too.
     pub asks: bool,
 }
 
-/// Why two nodes do not work together, as one of them sees it.
+/// Why two nodes refuse to work together, from the point of view of one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Mismatch {
     /// The other node belongs to another cluster.
     OtherCluster,
-    /// The other node has another data folder than the one with which it became a member.
+    /// The other node's data directory is not the one that it joined with.
     OtherFolder,
     /// The other node has lost entries that it had acknowledged.
     OtherLost,
-    /// The other node knows this one by another data folder.
+    /// The other node has a different data directory on record for this node.
     ThisFolder,
     /// The other node knows that this one has lost entries that it had acknowledged.
     ThisLost,
-    /// The other node belongs to a cluster, and this one is no member of it.
+    /// The other node belongs to a cluster that this node is not a member of.
     NoMember,
 }
 
 impl Mismatch {
-    /// Whether the data folder of the node that sees the mismatch is the wrong one.
+    /// Whether the data directory of the node that sees the mismatch is the wrong one.
     pub fn concerns_this_node(self) -> bool {
         match self {
             Mismatch::ThisFolder | Mismatch::ThisLost | Mismatch::NoMember => true,
@@ -90,8 +90,8 @@ impl Raft {
         !self.ext.identities.introduced.is_empty()
     }
 
-    /// The nodes that do not work together with this one, and why. A node that is silent or was
-    /// replaced is not among them.
+    /// The peers with an identity mismatch, and the reasons. Excludes peers that have gone silent
+    /// or been replaced.
     pub fn mismatches(&self, now: Time) -> BTreeMap<NodeId, Mismatch> {
         let timeout = self.settings.operation_timeout();
         let all = self.ext.identities.introduced.iter();
@@ -150,8 +150,8 @@ impl Raft {
         self.ext.identities.introduced = introduced;
     }
 
-    /// Whether this node finds no leader because of its data folder: it is not the known one, or
-    /// does not fit those of so many voters that no majority is left.
+    /// Whether this node cannot find a leader because of its data directory. Either the directory
+    /// is not the one on record, or it conflicts with so many voters that no majority remains.
     pub fn is_refused(&self, now: Time) -> bool {
         let all = self.mismatches(now);
         let members = self.members();

@@ -3,7 +3,7 @@
 use super::state_version::Negotiation;
 use crate::{Entries, Entry, NodeId, Position, Raft, StateVersion};
 
-/// The limits for messages that a node of release 0.1.0 could not receive.
+/// Size limits for large messages, which release 0.1.0 cannot receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LongMessages {
     /// The maximum size of the entries, or of the snapshot data, in one message, in bytes. A
@@ -16,7 +16,7 @@ pub struct LongMessages {
 }
 
 impl LongMessages {
-    /// Limits that are not in force yet.
+    /// Creates the limits. They take effect only once all members support large messages.
     pub fn new(max_payload: usize, max_command: usize) -> LongMessages {
         LongMessages {
             max_payload,

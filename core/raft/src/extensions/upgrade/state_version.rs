@@ -11,7 +11,7 @@ use crate::{NodeId, Payload, Raft, Role, StepContext};
 /// A member that is asked this often and does not answer is down.
 const MAX_ASKED: u8 = 10;
 
-/// A version of the rules of the replicated state.
+/// The version of the rules by which log entries change the replicated state.
 ///
 /// All nodes must get the same state from the same entries. A release may improve a rule, but the
 /// nodes of a cluster are upgraded one by one, and each of them may apply old entries again after
@@ -19,26 +19,26 @@ const MAX_ASKED: u8 = 10;
 /// the version of the rules is part of the replicated state, and **an entry raises it**:
 ///
 /// 1. The state begins with [`StateVersion::FIRST`], the rules of release 0.1.0.
-/// 2. When a later rule could matter soon, the leader asks all members which version they know.
-///    Release 0.1.0 answers that it knows none.
-/// 3. When all members know it, the leader appends [`Payload::StateVersion`]. From that entry on,
-///    every node applies the later rules. Snapshots contain the version.
+/// 2. When a newer rule could soon matter, the leader asks all members which version they support.
+///    Release 0.1.0 replies without a version.
+/// 3. When all members support the new version, the leader appends [`Payload::StateVersion`]. From
+///    that entry on, every node applies the later rules. Snapshots contain the version.
 ///
 /// So during a rolling upgrade all nodes apply the earlier rules. If a node of an earlier release
 /// joins later, it accepts neither that entry nor a snapshot after it. It falls behind or stops,
-/// but its state never differs.
+/// but its state never diverges.
 ///
 /// # How the protocol grows
 ///
-/// [`Body`] and [`Payload`] are closed. A further variant would break each `match` in a storage or
-/// transport, and an earlier release could not decode it. A feature takes the next state version
-/// instead, and that version gives existing variants their further meaning: a layout of the bytes
-/// of a command or a snapshot, a limit, or a question.
+/// [`Body`] and [`Payload`] never gain variants. A new variant would break every exhaustive `match`
+/// in a storage or transport, and older releases could not decode it. Instead, a new feature takes
+/// the next state version, which extends the meaning of existing variants. For example, it may
+/// define a new command or snapshot layout, a limit, or a query from the leader to its followers.
 ///
-/// A question is a [`Body::ReadIndex`] with one of the highest numbers, which reads never reach.
-/// The one for the version has `u64::MAX`. A follower that does not know a question answers with a
-/// [`Body::ReadIndexReply`] without an index. A storage or transport needs no change for any of
-/// this: it passes the same variants on.
+/// Such a query is a [`Body::ReadIndex`] with a reserved ID, higher than any real read reaches. The
+/// version query uses `u64::MAX`. A follower that does not understand a query sends a
+/// [`Body::ReadIndexReply`] without an index. Storages and transports need no changes, because they
+/// only pass on the existing variants.
 ///
 /// [`Payload::StateVersion`]: crate::Payload::StateVersion
 /// [`Body`]: crate::Body
@@ -49,8 +49,8 @@ const MAX_ASKED: u8 = 10;
 pub struct StateVersion(pub u8);
 
 impl StateVersion {
-    /// The rules of release 0.1.0. If the replies of the sessions exceed their limit, the session
-    /// that was idle the longest ends.
+    /// The rules of release 0.1.0. When the cached replies exceed their size limit, the least
+    /// recently used session is evicted.
     pub const FIRST: StateVersion = StateVersion(1);
     /// All members receive [long messages](crate::LongMessages). Version 2 has another rule:
     /// if the replies of the sessions exceed their limit, the session with the largest replies

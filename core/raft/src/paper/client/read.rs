@@ -157,7 +157,7 @@ impl Raft {
         std::mem::take(&mut self.own_reads.answers)
     }
 
-    /// When to repeat the request for pending reads, or to give up one of them or a silent leader.
+    /// When [`retry`](Raft::retry) next needs to be called.
     #[cfg_attr(not(debug_assertions), inline)]
     pub fn retry_due(&self) -> Option<Time> {
         let Some((_, &first)) = self.own_reads.waiting.first_key_value() else {
@@ -167,8 +167,8 @@ impl Raft {
         all.into_iter().flatten().min()
     }
 
-    /// Gives up expired reads and a silent leader, and repeats the request for the other reads if
-    /// it is due.
+    /// Fails expired reads, gives up on a silent leader, and resends the request for the remaining
+    /// reads if a retry is due.
     pub fn retry(&mut self, at: StepContext) {
         if self.leader_expires().is_some_and(|time| time <= at.now) {
             self.become_follower(at, None);

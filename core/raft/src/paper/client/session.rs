@@ -19,17 +19,17 @@ use crate::extensions::events::SessionExtensions;
 /// A request to a session. It is replicated as a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SessionRequest {
-    /// Opens a session. The reply has its number: the index of this entry, plus a constant in a
-    /// cluster that a restore or `biglock recover` has begun.
+    /// Opens a session. The reply contains the session ID, which is this entry's index. A cluster
+    /// created by a restore or by `biglock recover` adds a constant offset.
     Open {
         /// How long the session may be idle before it expires, in log time.
         patience: Duration,
     },
     /// Runs a command at most once.
     Call {
-        /// The number of the session.
+        /// The session ID.
         session: u64,
-        /// The number of the command in the session. The first one is 1.
+        /// The command's sequence number within the session, starting at 1.
         sequence: u64,
         /// The client has received the replies to all commands before this number, so they can be
         /// dropped.
@@ -40,7 +40,7 @@ pub enum SessionRequest {
     },
     /// Closes a session.
     Close {
-        /// The number of the session.
+        /// The session ID.
         session: u64,
     },
 }
@@ -68,7 +68,7 @@ impl SessionRequest {
 pub enum SessionReply {
     /// The session is open.
     Opened {
-        /// The number of the session.
+        /// The session ID.
         session: u64,
     },
     /// The reply of the command. The command ran once, however often it was sent.
@@ -76,20 +76,21 @@ pub enum SessionReply {
     /// The session does not exist. It has expired or was closed. It is unknown whether the command
     /// ran before that.
     Expired,
-    /// The command ran, but its reply was dropped because the client had confirmed it.
+    /// The command ran, but its reply was dropped because the client had acknowledged it.
     Forgotten,
     /// The session is closed.
     Closed,
 }
 
-/// The maximum number of sessions. When it is reached, a new session ends the one that was idle the
-/// longest.
+/// The maximum number of sessions. At this limit, opening a session evicts the least recently used
+/// one.
 pub const MAX_SESSIONS: usize = 65_536;
 
-/// The maximum size of all stored replies, in bytes. Above it, the session with the largest replies
-/// ends. This keeps the table small enough for a snapshot even if a client never confirms replies,
-/// and that client does not end the sessions of others.
-/// [`StateVersion::FIRST`](crate::StateVersion::FIRST) has another rule.
+/// The maximum total size of the cached replies, in bytes.
+///
+/// Above this limit, the session with the largest replies is evicted. A client that never
+/// acknowledges replies can therefore neither bloat snapshots nor evict other clients.
+/// [`StateVersion::FIRST`](crate::StateVersion::FIRST) uses a different eviction rule.
 pub const MAX_REPLY_BYTES: u64 = 64 << 20;
 
 /// The session table. A clone takes constant time.

@@ -18,7 +18,7 @@ pub(crate) struct Transfer {
     to_any: bool,
 }
 
-/// Why a leader refused a transfer. Its state is unchanged.
+/// Why a leader refused a leadership transfer. Its state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TransferRefused {
@@ -31,11 +31,11 @@ pub enum TransferRefused {
     /// Another transfer is in progress.
     #[error("another transfer is under way")]
     Pending,
-    /// The target has not replied for the longest election timeout.
+    /// The target has not replied for the maximum election timeout.
     #[error("{0} does not reply: start it, check the network, or force the transfer")]
     Silent(NodeId),
-    /// The target lacks so many entries that it cannot receive them within an election timeout, or
-    /// has not written one that is older than that.
+    /// The target is too far behind to catch up within an election timeout, or has still not
+    /// written an entry that is more than an election timeout old.
     #[error("{to} lacks {entries} entries: wait until it has caught up, or force the transfer")]
     Behind {
         /// The target.
@@ -48,9 +48,9 @@ pub enum TransferRefused {
 impl Raft {
     /// Starts a leadership transfer to `to`. From now on the leader refuses proposals. When the
     /// target has the complete log, the leader asks it to start an election immediately. If the
-    /// target has not won after the longest election timeout, this node continues to lead.
+    /// target has not won after the maximum election timeout, this node continues to lead.
     ///
-    /// Unlike [`transfer`](Raft::transfer), it accepts a node that is silent or lacks many entries.
+    /// Unlike [`transfer`](Raft::transfer), it accepts a node that is unresponsive or far behind.
     ///
     /// # Errors
     /// If the transfer is invalid now. The state of this node is unchanged.

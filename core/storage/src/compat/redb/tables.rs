@@ -63,7 +63,7 @@ fn malformed(record: &str) -> impl Fn(Malformed) -> Problem {
 pub(super) fn read_state(database: &Database, id: NodeId) -> Result<State, Problem> {
     let record = open(database, STATE)?.map(|table| table.get(()));
     let Some(record) = record.transpose()?.flatten() else {
-        let why = "it is a database, but none of Biglock's; give the node a folder of its own";
+        let why = "it is not a Biglock database; give the node a directory of its own";
         return Err(Problem::Refused(why.into()));
     };
     let state = decode_state(record.value())?;
@@ -136,7 +136,7 @@ fn read_snapshot(table: Table<u64>) -> Result<Option<Snapshot>, Problem> {
     for (number, record) in (HEAD + 1..).zip(records) {
         let (key, block) = record?;
         if key.value() != number {
-            let what = format!("piece {number} of the snapshot is missing");
+            let what = format!("chunk {number} of the snapshot is missing");
             return Err(Problem::Damaged(what));
         }
         if number == HEAD + 1 {

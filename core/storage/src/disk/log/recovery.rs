@@ -130,7 +130,7 @@ impl Recovered {
         // it may be a later one, and the one that replaced the torn write is no longer needed.
         let later = number + 1..number + 1 + (rest.len() / record::HEADER) as u64;
         if let Some((later, _)) = record::find(&mut &rest[..], salt, later) {
-            let what = format!("write {number} is not whole, and write {later} follows");
+            let what = format!("write {number} is incomplete, but write {later} follows");
             return Err(damaged(&path, what));
         }
         self.torn = torn;

@@ -79,8 +79,8 @@ pub(crate) fn check(
     let (writes, acknowledged) = (now.writes, last.map_or(0, |last| last.acknowledged));
     if writes < acknowledged {
         return Err(format!(
-            "write {acknowledged} was acknowledged, and it has only what was there after write \
-             {writes}: it lost the rest, or is an old copy"
+            "write {acknowledged} was acknowledged, but the data ends after write {writes}: the \
+             rest was lost, or this is an old copy"
         ));
     }
     let write = match last.filter(|last| last.begun > writes) {

@@ -246,7 +246,9 @@ fn after_a_crash_a_write_is_complete_or_absent() {
             fs::write(&file, &image).unwrap();
             // The first write creates the tables. Before it there was no storage.
             let examined = match database::read(&file, NODE, begun.as_ref()) {
-                Err(error) if number == 1 && error.to_string().contains("none of Biglock's") => {
+                Err(error)
+                    if number == 1 && error.to_string().contains("not a Biglock database") =>
+                {
                     continue;
                 }
                 examined => examined.unwrap_or_else(|error| panic!("{name}: {error}")),

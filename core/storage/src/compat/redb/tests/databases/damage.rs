@@ -20,7 +20,7 @@ fn another_nodes_folder_is_refused_and_not_changed() {
         FILE,
         "belongs to node 1",
         "this is node 2",
-        "a folder of its own",
+        "a directory of its own",
     ] {
         assert!(error.contains(part), "{part:?} is not in {error:?}");
     }
@@ -85,7 +85,7 @@ fn an_incomplete_snapshot_is_refused_and_not_changed() {
         let batch = batch.with_snapshot(snapshot(1, 4, vec![5; 3_000_000]));
         old(folder, 1).write(&batch).unwrap();
     };
-    for (block, expected) in [(0, "head"), (1, "piece 1"), (2, "piece 2"), (3, "3000000")] {
+    for (block, expected) in [(0, "head"), (1, "chunk 1"), (2, "chunk 2"), (3, "3000000")] {
         let folder = filled();
         large(folder.path());
         edit(folder.path(), SNAPSHOT, |table| {
@@ -215,7 +215,7 @@ fn garbage_is_refused_and_not_changed() {
 fn another_database_is_refused() {
     let folder = folder();
     drop(Database::create(folder.path().join(FILE)).unwrap());
-    refused(folder.path(), &["none of Biglock's"]);
+    refused(folder.path(), &["not a Biglock database"]);
 }
 
 #[test]
