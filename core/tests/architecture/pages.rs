@@ -20,9 +20,9 @@ fn every_critical_section_is_on_the_page_about_the_lock() {
     }
 }
 
-/// The one in the package is compiled and run as a doctest.
+/// The package's copy runs as a doctest. Excerpts are marked `rust,ignore`, and are skipped here.
 #[test]
-fn both_readmes_begin_with_the_same_example() {
+fn both_readmes_have_the_same_example_program() {
     let example = |page: &str| {
         let text = text_of(&root().join(page));
         let (_, rest) = text.split_once("```rust\n").expect("an example");
@@ -30,20 +30,31 @@ fn both_readmes_begin_with_the_same_example() {
     };
     assert!(
         example("README.md") == example("core/README.md"),
-        "copy the first Rust example of README.md to core/README.md"
+        "copy the example program of README.md to core/README.md"
     );
 }
 
-#[test]
-fn the_course_quotes_the_count_of_votes() {
-    let [course, source] =
-        ["docs/course.md", "core/small/small_raft.rs"].map(|path| text_of(&root().join(path)));
-    let (_, block) = course.split_once("```rust,ignore").expect("the excerpt");
+/// Whether the page's first `rust,ignore` block is an excerpt of the source, ignoring indentation.
+fn quotes(page: &str, source: &str) -> bool {
+    let [page, source] = [page, source].map(|path| text_of(&root().join(path)));
+    let (_, block) = page.split_once("```rust,ignore").expect("the excerpt");
     let (block, _) = block.split_once("```").expect("its end");
     let [quoted, source] =
         [block.trim(), &source].map(|text| Vec::from_iter(text.lines().map(str::trim)));
     assert!(quoted.len() >= 10);
-    let is_quoted = source.windows(quoted.len()).any(|lines| lines == quoted);
+    source.windows(quoted.len()).any(|lines| lines == quoted)
+}
+
+#[test]
+fn the_readme_quotes_the_vote_count_of_the_lecture() {
+    let is_quoted = quotes("README.md", "core/small/tests/loom/lecture.rs");
+    assert!(is_quoted, "copy the loop of `campaign` to README.md");
+    assert!(!quotes("README.md", "core/small/small_raft.rs"));
+}
+
+#[test]
+fn the_course_quotes_the_count_of_votes() {
+    let is_quoted = quotes("docs/course.md", "core/small/small_raft.rs");
     assert!(is_quoted, "copy `count_votes` to docs/course.md");
 }
 

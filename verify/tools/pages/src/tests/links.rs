@@ -77,7 +77,8 @@ fn pages_without_a_link(pages: &[Page], readme: &Page) -> Findings {
     for page in pages.iter().filter(|page| page.path.starts_with("docs/")) {
         let mut links = relative_links(readme);
         let found = links.find(|link| target(&readme.path, &link.text).0 == page.path);
-        let result = found.map(drop).ok_or("README.md has no link to it".into());
+        let fault = format!("{} has no link to it", readme.path);
+        let result = found.map(drop).ok_or(fault);
         findings.add(&page.path, 1, &page.path, result);
     }
     findings
@@ -88,6 +89,13 @@ fn the_readme_has_links_to_all_pages_of_the_manual() {
     let readme = Page::parse("README.md", &read("README.md"));
     pages_without_a_link(&all(), &readme).assert_none(10);
     pages_without_a_link(&example(""), &readme).assert_faults(&[(1, "no link")]);
+}
+
+#[test]
+fn the_index_has_links_to_all_other_pages_of_the_manual() {
+    let index = Page::parse("docs/README.md", &read("docs/README.md"));
+    let others = Vec::from_iter(all().into_iter().filter(|page| page.path != index.path));
+    pages_without_a_link(&others, &index).assert_none(10);
 }
 
 /// A package is read outside the repository, where relative links lead nowhere.
