@@ -18,44 +18,50 @@
 //! | 2 | status report | a [`Report`] |
 //! | 3 | client request | a [`ClientRequest`] |
 //! | 4 | client reply | a [`ClientReply`] |
-//! | 5 to 8 | transfer | a part of a longer message, see [long messages](#long-messages) |
+//! | 5 to 8 | transfer | a part of a [fragmented message](#long-messages) |
 //! | 16 | status details | the [`Details`] |
 //! | 17 | probe port | an `Option<u16>`: the [TCP port](crate::UdpConfig::probe_port) of the node |
 //!
 //! Each message consists of its length (2 bytes), the sender's term (8 bytes) and the
 //! [`Body`](biglock::raft::Body).
 //!
-//! Payloads are encoded by [`biglock::codec`], in the order of the fields. So a change of these
-//! types changes the format. A golden test contains the bytes of every kind. If they change,
+//! Payloads are encoded by [`biglock::codec`] in field order, so changing one of these types
+//! changes the format. A golden test contains the bytes of every kind of datagram. If they change,
 //! [`VERSION`] must be incremented. Nodes with different versions cannot communicate.
 //!
 //! # Status
-//! The last byte of a status request is 0 for the [`Report`], 1 for the [`Details`], and 2 for the
-//! probe port. Release 0.1.0 ignores that byte and answers with its report, so the sender need not
-//! wait to learn that a node is older. A release that changes the details gives their request
-//! another number. With keys, [`Counters::unauthenticated`] and [`Counters::replayed`] follow the
-//! report (8 bytes each).
+//! The last byte of a status request selects the reply: 0 for the [`Report`], 1 for the
+//! [`Details`], and 2 for the probe port. Release 0.1.0 ignores that byte and always sends its
+//! report, so the sender recognizes an old node without waiting for a timeout. A release that
+//! changes the details must select them with a new number. With keys, [`Counters::unauthenticated`]
+//! and [`Counters::replayed`] follow the report (8 bytes each).
 //!
-//! # Changes of the leader
-//! A client that misses the reply to request N sends a *query*: a transfer of the leadership to
-//! node 0, with the number N + 2^63. The answer is [`Outcome::Busy`] if the node is processing that
-//! request, and otherwise [`Outcome::NotLeader`] with the leader, which may be the node itself.
+//! In a request for details, the first bytes of the padding ask for optional parts. If the first
+//! byte is 1, the [`DiskStatus`](biglock::DiskStatus) follows the details; releases before 0.3.0
+//! ignore that byte. If the second byte is also 1, and a snapshot has run out of disk space,
+//! `abandoned_snapshots` and `lacks_room` follow. If the third byte is also 1, and the state
+//! machine is blocked, those two fields and `apply_blocked` follow.
 //!
-//! If a query or a refused request has the mark of [`accept_long_reply`], and the leader changes
-//! within two seconds, the node answers it once more with `NotLeader`. A node that no longer leads
-//! also sends that for each request without a reply, with the number of its query.
+//! # Leader changes
+//! When the reply to request N is overdue, the client sends a *leader query*. It is encoded as a
+//! leadership transfer to node 0, with the request ID N + 2^63. The reply is [`Outcome::Busy`] if
+//! the node is processing request N. Otherwise it is [`Outcome::NotLeader`] and names the leader,
+//! which may be the node itself.
 //!
-//! If the first byte of the padding is 1, too, the [`DiskStatus`](biglock::DiskStatus) follows the
-//! details. Releases before 0.3.0 ignore that byte, and send the details alone. If the second byte
-//! is 1 as well, and a snapshot has found no room, `abandoned_snapshots` and `lacks_room` follow.
+//! If the leader changes within two seconds of a leader query or a refused request, the node sends
+//! a second `NotLeader` reply, provided that the client set the flag [`accept_long_reply`]. A
+//! leader that steps down also sends `NotLeader` for each unanswered request N, with the ID N +
+//! 2^63.
 //!
-//! # The cluster of a client
-//! If the upper 24 bits of [`ClientRequest::client`] are `0xb1610c`, bits 32 to 62 of the request's
-//! number name the identity of a cluster. A node replaces them in its reply, unless they are 0.
+//! # Binding a client to a cluster
+//! If the upper 24 bits of [`ClientRequest::client`] are `0xb1610c`, bits 32 to 62 of the request
+//! ID hold a tag derived from the identity of the client's cluster. Unless they are 0, the node
+//! replaces them in its reply with the tag of its own cluster.
 //!
 //! # Long messages
-//! A message that is longer than a datagram is sent as a *transfer* of fragments. First a
-//! *handshake* ([`Part::Greeting`]) finds the longest datagram that reaches the receiver.
+//! A message that does not fit into a datagram is split into fragments, which together form a
+//! *transfer*. First, a *handshake* ([`Part::Greeting`]) tests which datagram size reaches the
+//! receiver.
 //!
 //! | kind | name | payload |
 //! |---|---|---|
@@ -65,43 +71,45 @@
 //! | 7 | [`Fragment`] | transfer (8), number (4), total (4), size (2), index (4), the bytes |
 //! | 8 | [`Ack`] | transfer (8), copy (4), latest (4), next (4), a bit per later fragment |
 //!
-//! Before each payload, there is the id of the receiving node, or 0 if a client is the receiver or
-//! does not know the id (8 bytes), and one reserved byte. A datagram is dropped unless that is 0.
+//! Each of these payloads is preceded by the receiver's node ID (8 bytes) and one reserved byte.
+//! The ID is 0 if the receiver is a client, or if the sender is a client that does not know it. A
+//! datagram whose reserved byte is not 0 is dropped.
 //!
-//! Release 0.1.0 decodes the first handshake as a status request, because it ignores the padding
-//! and the sender of one, and answers with a status report. So a sender learns that a node does not
-//! support fragments, and sends it no fragments.
+//! Release 0.1.0 ignores the padding and the sender of a status request, so it takes the first
+//! handshake for one and replies with a status report. That tells the sender not to send fragments
+//! to this node.
 //!
-//! The fragments together are the [`Content`]: the kind of the message (1 byte) and its payload, as
-//! in a datagram. Raft messages have no receiver's id before them, and each length has 4 bytes.
+//! The reassembled fragments are the [`Content`]: the kind of message (1 byte), followed by the
+//! same payload as in a datagram. For Raft messages, the receiver's ID is omitted, and each length
+//! has 4 bytes.
 //!
 //! # Authentication
-//! A socket with [`Keys`](crate::Keys) puts each of these datagrams into an envelope. A status
-//! request loses as much of its padding as the envelope needs.
+//! A socket with [`Keys`](crate::Keys) wraps each of these datagrams in an envelope. The padding of
+//! a status request shrinks by the size of the envelope.
 //!
 //! | offset | bytes | what |
 //! |---|---|---|
-//! | 0 | 1 | 130, in place of the version of the format |
-//! | 1 | 1 | the kind: 0 for a datagram, 1 for a question, 2 for its answer |
-//! | 2 | 12 | a ticket of the sender, for datagrams to it |
-//! | 14 | 12 | a ticket of the receiver; zeros in a question |
-//! | 26 | 8 | the number of this datagram; each socket counts all that it sends |
-//! | 34 | | the datagram as without keys; in an answer, the number of the question; or 8 zeros |
-//! | | 32 | the BLAKE3 hash of everything before, with the first key of the sender |
+//! | 0 | 1 | 130, in place of the format version |
+//! | 1 | 1 | the kind: 0 for a datagram, 1 for a ticket request, 2 for a ticket reply |
+//! | 2 | 12 | a ticket issued by the sender, for use in datagrams back to it |
+//! | 14 | 12 | a ticket issued by the receiver; zeros in a ticket request |
+//! | 26 | 8 | a sequence number, which counts all datagrams that the socket sends |
+//! | 34 | | the wrapped datagram; in a ticket reply, the request's sequence number; or 8 zeros |
+//! | | 32 | the BLAKE3 hash of all preceding bytes, keyed with the sender's first key |
 //!
-//! The receiver accepts the hash of any of its keys. The content is not encrypted.
+//! The receiver accepts a hash made with any of its keys. The content is not encrypted.
 //!
 //! ## Replays
-//! A *ticket* is the random number of a socket and the number of a period of one minute. A datagram
-//! is accepted only with a ticket that its receiver issued in this period or in the one before, and
-//! only if its number did not arrive before. So a datagram from before a restart of the receiver is
-//! refused, and the receiver must remember the numbers of two minutes only. Clocks are not
-//! compared.
+//! A *ticket* consists of a socket's random ID and the number of its current one-minute period. A
+//! receiver accepts a datagram only if it carries a ticket that the receiver issued in this period
+//! or the previous one, and a sequence number that it has not seen before. So a datagram cannot be
+//! replayed after the receiver restarts, and the receiver only has to remember two minutes of
+//! sequence numbers. The machines' clocks need not be synchronized.
 //!
-//! Every datagram brings a new ticket for its receiver. A sender without a ticket asks for one, and
-//! sends its datagram after the answer. Only the first datagram to a node takes this second round
-//! trip: twice in a period, nodes send each other a datagram that only brings a new ticket. An
-//! answer is not longer than its question, so a forged source address gains nothing.
+//! Every datagram gives its receiver a fresh ticket. A sender that has no ticket requests one, and
+//! sends its datagram after the reply. Only the first datagram to a node pays for this extra round
+//! trip, because nodes send each other fresh tickets twice per period. A ticket reply is no larger
+//! than its request, so a forged source address gains no amplification.
 //!
 //! # Limits for a malicious sender
 //! This section is about nodes without keys. With keys, a node decodes only what was sent by a
@@ -115,11 +123,11 @@
 //! datagram also costs the text of serde's error, which is dropped immediately. The tests measure
 //! this for every datagram that they generate.
 //!
-//! A status request with a forged source address makes a node send its answer to that address. The
-//! request is as long as the longest answer, so an attacker gains no amplification. A client
-//! request is not padded, and its answer may be longer. An address that has answered no handshake
-//! gets one handshake for each request or query, and no fragment. An attacker who can send a
-//! request can also send messages that make it the leader.
+//! A status request with a forged source address makes a node send its reply to that address. The
+//! request is padded to the size of the largest reply, so an attacker gains no amplification. A
+//! client request is not padded, and its reply may be larger. But until an address has answered a
+//! handshake, it gets no fragments, only one handshake per request or leader query. Note that an
+//! attacker who can send requests can also send Raft messages that make it the leader.
 
 mod client_messages;
 pub(crate) mod cluster_tag;

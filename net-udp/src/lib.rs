@@ -1,24 +1,16 @@
 //! A UDP transport for Biglock, and a client that runs each command exactly once.
 //!
-//! | to | use |
-//! |---|---|
-//! | connect the nodes | [`UdpTransport`], [`UdpConfig`] |
-//! | send commands and reads | [`TypedClient`], [`KvClient`], [`Client`] for bytes |
-//! | do that in async code | [`ClientPool`] |
-//! | take a backup | [`Client::backup`] |
-//! | inspect a node | [`query_status`], [`query_details`]; [`find_node`] by a host name |
-//! | authenticate datagrams | [`Keys`] |
-//! | read the wire format | [`codec`] |
-//!
 //! ```no_run
 //! use std::collections::BTreeMap;
 //! use biglock::kv::KvStore;
 //! use biglock::{Config, DiskStorage, Node, NodeId};
 //! use biglock_udp::{ClientConfig, KvClient, UdpConfig, UdpTransport, kv_reader};
 //!
+//! const CLUSTER: u64 = 7; // the same on all nodes and clients
+//!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! // A node:
-//! let mut config = UdpConfig::new(NodeId(1), 7, "10.0.0.1:4000".parse()?);
+//! let mut config = UdpConfig::new(NodeId(1), CLUSTER, "10.0.0.1:4000".parse()?);
 //! config.peers = BTreeMap::from([
 //!     (NodeId(2), "10.0.0.2:4000".parse()?),
 //!     (NodeId(3), "10.0.0.3:4000".parse()?),
@@ -31,7 +23,7 @@
 //!
 //! // A client, on another machine:
 //! let servers = [(NodeId(1), "10.0.0.1:4000".parse()?), (NodeId(2), "10.0.0.2:4000".parse()?)];
-//! let mut client = KvClient::connect(ClientConfig::new(7, servers))?;
+//! let mut client = KvClient::connect(ClientConfig::new(CLUSTER, servers))?;
 //! client.append("log", "one line\n")?; // exactly once
 //! println!("{:?}", client.get("log")?); // linearizable
 //! # Ok(())
@@ -40,42 +32,63 @@
 //!
 //! A complete program with its own state machine: `examples/kv_udp.rs`.
 //!
-//! # Threads
-//! Unless it listens on loopback, a transport also opens a [TCP port](UdpConfig::probe_port) that
-//! carries no data, with a thread that closes each connection. It has one UDP socket and three
-//! further threads, which receive, send long messages and [check the leader's
-//! process](UdpConfig::check_processes). A lookup of a host name or of the key file has a thread
-//! while it runs, and so has a backup. They share their state under one lock, with the same
-//! [rules](biglock::locking) as those of a node.
+//! | to | use |
+//! |---|---|
+//! | connect the nodes | [`UdpTransport`], [`UdpConfig`] |
+//! | send commands and reads | [`TypedClient`], [`KvClient`], [`Client`] for bytes |
+//! | do that in async code | [`ClientPool`] |
+//! | take a backup | [`Client::backup`] |
+//! | inspect a node | [`query_status`], [`query_details`]; [`find_node`] by a host name |
+//! | authenticate datagrams | [`Keys`] |
+//! | read the wire format | [`codec`] |
 //!
-//! A shutdown waits for the receiver, the sender, the checks and a backup, but for no answer to a
-//! check. A lookup holds neither the socket nor the node. Without `check_processes` there is no TCP
-//! port, and no thread for it or for the checks.
+//! # Threads
+//! A transport has one UDP socket and the following threads. They share their state under one lock,
+//! which follows the same [rules](biglock::locking) as the node's lock.
+//!
+//! - The receiver thread reads and processes datagrams.
+//! - The sender thread sends the messages that need fragmentation.
+//! - The [failure detector](UdpConfig::check_processes) checks whether a silent leader's process is
+//!   still running. Unless the node listens on loopback, it also opens a [TCP
+//!   port](UdpConfig::probe_port) that carries no data, and another thread closes each connection
+//!   to it. If `check_processes` is off, the port and both threads do not exist.
+//! - Each host name lookup, reload of the key file and backup has a thread while it runs.
+//!
+//! A shutdown joins the receiver, the sender, the failure detector and any backup thread, without
+//! waiting for the reply to a pending check. A lookup may outlive the shutdown, but it keeps
+//! neither the socket nor the node alive.
 //!
 //! # Guarantees and limits
-//! UDP may lose, delay, duplicate and reorder datagrams. Raft tolerates that, so a message that
-//! fits into 1,200 bytes is sent once, and messages that leave together for the same node share a
-//! datagram. A longer message, with a command of up to 16 MiB, is sent in fragments of at most
-//! [`UdpConfig::max_datagram`] bytes, or in longer ones over loopback. The receiver acknowledges
-//! them, and the sender retransmits lost ones until the receiver has been silent for two seconds,
-//! or for four round trips if they take longer. On a distant path, entries do not wait for the
-//! acks of earlier ones. The sender then retransmits only the newest, and Raft repeats the others.
+//! UDP may lose, delay, duplicate and reorder datagrams. Raft tolerates that, so the transport does
+//! not retransmit a message that fits into 1,200 bytes. Messages that are sent to the same node at
+//! the same time share a datagram.
 //!
-//! The transport validates every datagram before the node processes it. It drops a datagram of
-//! another format version, of another cluster or for another node, and [counts](Counters) it by
-//! reason. A malformed datagram cannot make a node panic, and the memory that it can make a node
-//! allocate is proportional to its length.
+//! A larger message, with a command of up to 16 MiB, is split into fragments of at most
+//! [`UdpConfig::max_datagram`] bytes, or larger ones on loopback. The receiver acknowledges them,
+//! and the sender retransmits lost ones until the receiver has been silent for two seconds, or for
+//! four round trips if that is longer.
+//!
+//! At a high round-trip time (RTT), the leader pipelines fragmented messages: it sends more entries
+//! before the earlier ones are acknowledged. The transport then retransmits only the newest
+//! fragmented message, and Raft resends the others if they are lost.
+//!
+//! The transport validates every datagram before the node processes it. It drops datagrams with the
+//! wrong format version, cluster number or recipient, and [counts](Counters) them by reason. A
+//! malformed datagram cannot make a node panic, and the memory that it can make a node allocate is
+//! proportional to its length.
 //!
 //! A message need not come from a member: "servers process incoming RPC requests without consulting
-//! their current configurations" (section 6). The address of a peer is the one in the log, or else
-//! the configured one, or else the source address of its latest message. If the first two differ,
-//! or a host name has several IP addresses, the node uses the one from which the peer sends, and
-//! tries them in turn while the peer is silent.
+//! their current configurations" (section 6 of the Raft paper).
+//!
+//! A node takes a peer's address from the log, or else from its configuration, or else from the
+//! source of the peer's latest message. There can be several candidates, if the log and the
+//! configuration differ or a host name has several IP addresses. The node then uses the address
+//! that the peer sends from, and tries each in turn while the peer is silent.
 //!
 //! # Authentication
 //! With [`Keys`] in [`UdpConfig::keys`] and [`ClientConfig::keys`], every datagram carries a keyed
-//! hash. One that was forged, altered or replayed changes nothing and is counted. All processes
-//! with a key are equal: each may send as any node and as a client. **Nothing is encrypted.**
+//! hash. Forged, altered and replayed datagrams are dropped and counted. Any process with a key is
+//! fully trusted: it can act as any node or as a client. **Nothing is encrypted.**
 //!
 //! **Without keys, there is no authentication.** The sender's id in a datagram is trusted. Its
 //! source address is not compared with the peer's address, because a source address is as easy to
@@ -84,17 +97,18 @@
 //! network. Corruption is detected only by the checksums of UDP and of the link.
 //!
 //! # Clients
-//! A [`Client`] times its repetitions by the measured round trip. If it misses the leader, it waits
-//! at the other nodes, which name the next one as soon as they know it. It learns the members while
-//! it is in use, so one [address](ClientConfig::addresses) of the cluster is enough.
+//! A [`Client`] sends one request at a time, and retries it until it gets a reply or times out. The
+//! retry interval adapts to the measured response time. If the leader stops responding, the client
+//! asks the other nodes, which name the new leader as soon as they know it. The client also
+//! discovers the cluster's members, so one [address](ClientConfig::addresses) is enough to start.
 //!
-//! A [`Client`] has one request at a time, and repeats it until there is an answer. A node drops a
-//! repetition while it still processes the request. Afterwards, the client's session shows that the
-//! command has already run. An answer refers to one copy of a request and not to the other copies,
-//! so every conclusion of the client is valid regardless of what happened to those. If there is
-//! *no* answer, the error shows whether the command may have run: [`ClientError::may_have_run`]. On
-//! the node's side, no thread waits for a result: the receiver proposes the command, and the thread
-//! that obtains the reply sends it.
+//! Retries are deduplicated. A node drops a duplicate while it is still processing the request.
+//! After that, the client's session records that the command has already run. A refusal only
+//! applies to one attempt, so the client never takes it as proof that the other attempts had no
+//! effect. If a call fails, [`ClientError::may_have_run`] says whether the command may have run.
+//!
+//! On the node, no thread blocks on a request. The receiver thread proposes the command, and
+//! whichever thread obtains the result sends the reply.
 
 #![forbid(unsafe_code)]
 #![warn(missing_debug_implementations)]

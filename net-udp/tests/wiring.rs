@@ -135,7 +135,7 @@ fn a_missing_or_unusable_address_is_named() {
             "node 2 is a member, but this node has no address",
         ),
         (at("127.0.0.1:0"), "use the port that `local_addr`"),
-        (at(&format!("[::1]:{port}")), "use one version of IP"),
+        (at(&format!("[::1]:{port}")), "use the same IP version"),
         (
             with_peer(own.clone(), 2, own.local_addr()),
             "this node's address of node 2",
@@ -158,7 +158,7 @@ fn another_id_or_cluster_number_is_named() {
         campaign(nodes)
     });
     let node = alone(0, MemoryStorage::new(), bind(0, 1), ());
-    warnings.expect(&["the id 0 marks a client"], || drop(node));
+    warnings.expect(&["node ID 0 is reserved"], || drop(node));
 
     let folder = TempDir::new().unwrap();
     let storage: Box<dyn Storage> = Box::new(DiskStorage::open(folder.path(), 2).unwrap());

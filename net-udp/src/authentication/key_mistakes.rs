@@ -25,8 +25,8 @@ pub(super) fn likely_mistakes(key: &str) -> impl Iterator<Item = &'static str> +
         ),
         (
             is_joined(rest),
-            "looks like two joined keys, which count as one: give each key a line of its own, \
-             unless all nodes and clients have this one",
+            "looks like two joined keys, which count as one: put each key on its own line, unless \
+             all nodes and clients have this one",
         ),
     ];
     let found = mistakes.into_iter().filter(|(is_found, _)| *is_found);

@@ -28,15 +28,17 @@ const CONTEXT: &str = "biglock 2026-12-22 keyed hash of datagrams";
 /// The shared keys of a cluster. A socket with keys signs with the first one, accepts datagrams
 /// that were signed with any of them, and drops all others. Clones share the keys.
 ///
-/// The file has one key per line, of at least 32 characters, such as the output of
-/// `openssl rand -hex 32`. Empty lines and lines that begin with `#` are ignored. Nodes and clients
-/// read it again every 10 seconds. So keys can be replaced while the cluster runs: add the new key
-/// as the last line everywhere, then make it the first line everywhere, then remove the old one.
+/// The key file has one key per line, of at least 32 characters, such as the output of
+/// `openssl rand -hex 32`. Empty lines and lines that begin with `#` are ignored.
 ///
-/// The file has at most 1 MiB. It may be a pipe, which is read only once.
+/// Nodes and clients reload the file every 10 seconds, so you can rotate keys without downtime: add
+/// the new key as the last line everywhere, then make it the first line everywhere, then remove the
+/// old key.
 ///
-/// Every character of a key counts. If a key has quotes, begins like `KEY=`, or looks like two
-/// joined keys, a warning in the log (`tracing`) names the likely mistake, but not the key.
+/// The file is limited to 1 MiB. It may be a pipe, which is read only once.
+///
+/// Every character is part of the key. If a key is quoted, has a prefix like `KEY=`, or looks like
+/// two concatenated keys, a `tracing` warning describes the likely mistake without showing the key.
 ///
 /// ```
 /// use biglock_udp::Keys;
@@ -86,7 +88,7 @@ pub enum KeyError {
     Unreadable {
         /// The file.
         file: PathBuf,
-        /// The error of the system.
+        /// The I/O error.
         source: io::Error,
     },
     /// There is no key.
@@ -97,7 +99,7 @@ pub enum KeyError {
         /// Where the keys are.
         place: String,
     },
-    /// A key is too short to be secret.
+    /// A key is too short to be secure.
     #[error(
         "{place}: key {number} has {length} characters, but at least {MIN_KEY} are needed: use the \
          output of `openssl rand -hex 32`"
@@ -110,7 +112,7 @@ pub enum KeyError {
         /// Its length.
         length: usize,
     },
-    /// A key contains other characters than printable ASCII.
+    /// A key contains characters other than printable ASCII.
     #[error(
         "{place}: key {number} is not plain text, or has a space: write only the key on its line, \
          such as the output of `openssl rand -hex 32`, and save it as UTF-8"
@@ -122,7 +124,7 @@ pub enum KeyError {
         number: usize,
     },
     /// There are too many keys.
-    #[error("{place} has {count} keys, but at most {MAX_KEYS} are possible: remove the old ones")]
+    #[error("{place} has {count} keys, but at most {MAX_KEYS} are allowed: remove the old ones")]
     TooMany {
         /// Where the keys are.
         place: String,
@@ -172,11 +174,11 @@ impl Keys {
         Ok(Keys::of(Some(file), checked))
     }
 
-    /// Reads the file again, if there is one and it was no pipe. Returns whether the keys have
-    /// changed.
+    /// Reloads the key file, and returns whether the keys have changed. Does nothing if the keys
+    /// came from [`Keys::new`] or from a pipe.
     ///
     /// # Errors
-    /// If the file has become invalid. Then the former keys remain in use.
+    /// If the file has become invalid. The previous keys then remain in use.
     pub fn reload(&self) -> Result<bool, KeyError> {
         self.reload_with(Keys::read_again)
     }

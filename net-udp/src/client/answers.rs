@@ -1,4 +1,4 @@
-//! Chooses among the long answers that arrive during a call. A plain value.
+//! Chooses among the fragmented replies that arrive during a call. It does no I/O.
 //!
 //! A request may have reached several nodes, and each sends its answer. The client *declines* a
 //! transfer by acknowledging all of it, so a node of any release stops sending.
@@ -9,6 +9,12 @@
 //!    would end much sooner than each answer ahead of it, whose sender may be slow or dead. It also
 //!    continues if it would end in time, and the answer ahead may not.
 //! 4. If fragments arrive far too slowly for the timeout, the client may ask another node.
+//!
+//! So the client normally keeps the fastest sender. Each other sender wastes the fragments that it
+//! had in flight, which for a small reply can be all of them. A node that is asked later sends the
+//! reply from the beginning, and needs a few round trips to grow its window. At a round-trip time
+//! of about 160 ms, the trial may end before that node has reached full speed. The client then
+//! keeps the slow sender, and the call may time out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -28,13 +28,13 @@ const ATTEMPTS_PER_TIMEOUT: u32 = 10;
 const IGNORED_ATTEMPTS: u32 = 2;
 
 impl Client {
-    /// Takes a [backup](biglock::backup) that contains every command which was answered before this
-    /// call. It works for any state machine. Returns when a node has written a snapshot for it. The
-    /// client prefers a follower, which leaves the leader's disk and network to the commands.
+    /// Takes a [backup](biglock::backup) that contains every command acknowledged before this call.
+    /// It works for any state machine, and returns once a node has written the snapshot. The client
+    /// prefers a follower, to keep the load off the leader's disk and network.
     ///
-    /// A large snapshot takes longer than the [timeout](crate::ClientConfig::timeout), and a node
-    /// sends one backup at a time. So the client waits up to `max_wait` for a node that is busy.
-    /// It asks the next node if the busy node's disk has hung for the length of the timeout.
+    /// Writing a large snapshot can take longer than the [timeout](crate::ClientConfig::timeout),
+    /// and a node sends only one backup at a time. The client therefore waits up to `max_wait` for
+    /// a busy node. It tries the next node if the busy node's disk hangs for a whole timeout.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -70,9 +70,9 @@ impl Client {
 /// A backup that a node sends, as a stream of bytes. Pass it to [`biglock::backup::save`] or
 /// [`biglock::backup::restore`], which check it.
 ///
-/// It holds one chunk of at most 4 MiB. The [timeout](crate::ClientConfig::timeout) applies to each
-/// chunk, and an error of [`Read`] contains a [`ClientError`]. The node ends the backup when this
-/// is dropped, or is not read for 30 seconds.
+/// It buffers one chunk of at most 4 MiB, and the [timeout](crate::ClientConfig::timeout) applies
+/// to each chunk. Errors from [`Read`] wrap a [`ClientError`]. The node aborts the backup if this
+/// value is dropped, or is not read for 30 seconds.
 pub struct RemoteBackup<'a> {
     requester: &'a mut Requester,
     node: NodeId,
@@ -113,7 +113,7 @@ impl RemoteBackup<'_> {
         self.node
     }
 
-    /// Its whole length, in bytes.
+    /// The total size of the backup, in bytes.
     pub fn length(&self) -> u64 {
         self.total
     }

@@ -17,36 +17,36 @@ use crate::peers::NodeAddress;
 pub struct ClientConfig {
     /// The cluster number, as configured on its nodes.
     pub cluster: u64,
-    /// The addresses of the nodes. Some of them are sufficient, because each node names the leader
-    /// and the members. If another node answers at an address, the client uses it for that one.
+    /// The nodes' addresses. A subset is enough, because the client learns the leader and the
+    /// members from any node. If a node with a different ID answers at an address, the client
+    /// corrects its mapping.
     pub servers: BTreeMap<NodeId, SocketAddr>,
-    /// Further nodes, whose address may be a host name. The client tries all IP addresses of a
-    /// name. During a call, it resolves the name again every 10 s, and sooner if an answer is late.
+    /// More nodes, whose addresses may be host names. The client tries all IP addresses of a name.
+    /// During a call, it resolves the name again every 10 s, and sooner if a reply is late.
     /// Default: empty.
     pub hosts: BTreeMap<NodeId, NodeAddress>,
-    /// Like `hosts`, without the numbers of the nodes: for example the address of a service, or a
-    /// name for all nodes. For commands, the client must also reach the address that the nodes name
-    /// for their leader. Default: empty.
+    /// Like `hosts`, but without node IDs: for example a service address, or one DNS name for all
+    /// nodes. To send commands, the client must also be able to reach the leader at the address
+    /// that the nodes report for it. Default: empty.
     pub addresses: Vec<NodeAddress>,
-    /// The limit for a call, including all repetitions. Default: 10 s.
+    /// The time limit for a call, including all retries. Default: 10 s.
     pub timeout: Duration,
-    /// The time after which the cluster discards an idle session. It must be longer than `timeout`,
-    /// and should be several times as long: the client replaces a session that might expire during
-    /// the next call. Default: 60 s.
+    /// The session timeout: how long the cluster keeps an idle session. It must be longer than
+    /// `timeout`. Make it several times as long, because the client replaces any session that might
+    /// expire during the next call. Default: 60 s.
     pub patience: Duration,
-    /// The longest datagram to send, in bytes. A longer request is sent in fragments. Default:
-    /// 1,200, which no network fragments. To nodes on this machine, the client also sends longer
-    /// ones.
+    /// The largest datagram to send, in bytes. Larger requests are sent in fragments. On loopback,
+    /// the client may exceed this size. Default: 1,200, which avoids IP fragmentation.
     pub max_datagram: usize,
     /// The same as [`UdpConfig::offload`](crate::UdpConfig::offload), for this client. Default:
     /// true.
     pub offload: bool,
-    /// The maximum length of a command or question, in bytes, up to 16 MiB. `None`, the default, is
-    /// 16 MiB; but if `max_datagram` is not the default, a command must fit into one datagram, as
-    /// in release 0.1.0.
+    /// The maximum size of a command or query, in bytes, up to 16 MiB. The default, `None`, means
+    /// 16 MiB unless you change `max_datagram`. In that case it means that a command must fit into
+    /// one datagram, as in release 0.1.0.
     pub max_command_bytes: Option<usize>,
-    /// The shared keys of the cluster, if its nodes have keys. The client reads a key file again
-    /// every 10 seconds while it is in use. Default: `None`.
+    /// The cluster's shared keys, if its nodes use authentication. While the client is in use, it
+    /// reloads the key file every 10 seconds. Default: `None`.
     pub keys: Option<Keys>,
 }
 

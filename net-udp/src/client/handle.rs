@@ -17,29 +17,30 @@ use crate::codec::{AnyAsk, MemberInfo, Outcome, Refused};
 /// The members of a cluster.
 pub(super) type MemberList = BTreeMap<NodeId, MemberInfo>;
 
-/// A client of a cluster. It finds the leader, repeats lost requests, and has **each command run
-/// exactly once** even if it was sent several times (section 8 of the paper; dissertation, chapter
-/// 6; lecture 2).
+/// A client of a cluster. It finds the leader, retries lost requests, and ensures that **each
+/// command runs exactly once** even if it was sent several times (section 8 of the Raft paper;
+/// dissertation, chapter 6; lecture 2).
 ///
-/// Every request has a number (the XID of lecture 2), which distinguishes its reply from late and
-/// duplicated replies to other requests. Every command also has a sequence number in the client's
-/// *session*, which is part of the replicated state. If a command arrives again, at this leader or
-/// the next, before or after a restart, it does not run again: the node returns the stored reply.
-/// With each command, the client sends the number up to which it has received the replies, so that
-/// the servers can discard those.
+/// Every request has an ID (the XID of lecture 2), which distinguishes its reply from late or
+/// duplicate replies to other requests. For deduplication, every command also has a sequence number
+/// in the client's *session*, which is part of the replicated state. If a command arrives again,
+/// even after a leader change or a restart, the node returns the stored reply instead of running
+/// it. Each command also acknowledges the earlier replies, so that the servers can discard them.
 ///
-/// During its calls, the client learns the current members: every second, and whenever another node
-/// serves it. So it continues when all configured nodes have been replaced. An idle client sends
-/// nothing, and relies on a host name or on a node that it knew before.
+/// During calls, the client refreshes its list of members every second, and whenever a different
+/// node serves it. It therefore keeps working even after all configured nodes have been replaced.
+/// An idle client sends nothing, so its next call needs a host name or a known node that still
+/// leads to the cluster.
 ///
-/// The client belongs to the first cluster that shows a leader, and others refuse its requests. It
-/// moves only to one at a configured address, after its own has shown no leader for half a second.
-/// Its session then [expires](ClientError::SessionExpired). Nodes before release 0.3.3 refuse no
-/// client, and a cluster in a `MemoryStorage` has no identity that binds one.
+/// The client binds to the first cluster in which it finds a leader, and other clusters then refuse
+/// its requests. It switches to another cluster only if that cluster answers at a configured
+/// address, and its own has shown no leader for half a second. Its session then
+/// [expires](ClientError::SessionExpired). Nodes before release 0.3.3 do not enforce the binding,
+/// and neither does a cluster on `MemoryStorage`, which has no identity.
 ///
-/// The first [`call`](Client::call) opens the session. The client is not shared: it has one call at
-/// a time, so create one client per thread. Dropping the client sends one datagram that closes the
-/// session. If that is lost, the session expires.
+/// The first [`call`](Client::call) opens the session. A client handles one call at a time, so
+/// create one client per thread. Dropping the client sends one datagram that closes the session. If
+/// that datagram is lost, the session expires later.
 ///
 /// ```no_run
 /// use biglock::NodeId;
@@ -73,7 +74,7 @@ impl Client {
     /// Creates a client with its own socket. Sends nothing.
     ///
     /// # Errors
-    /// If the configuration is invalid, or the system provides no socket.
+    /// If the configuration is invalid, or the socket cannot be opened.
     pub fn connect(config: ClientConfig) -> Result<Client, ClientError> {
         config.validate().map_err(ClientError::Config)?;
         let system = ClientSystem::open(&config).map_err(ClientError::Socket)?;
@@ -89,14 +90,14 @@ impl Client {
         }
     }
 
-    /// Runs a command exactly once, and returns the reply of the state machine. Repeats the request
-    /// until there is a reply.
+    /// Runs a command exactly once, and returns the state machine's reply. Retries until there is a
+    /// reply or the timeout expires.
     ///
-    /// If the session might expire within the [timeout](ClientConfig::timeout), because the client
-    /// was idle, it is closed first and replaced by a new one. A session can still expire during a
-    /// call: if the cluster ended it early (there were too many sessions, or their replies took too
-    /// much memory) or lost its data, or if this machine was suspended. Then it is unknown whether
-    /// the command ran before that, even if it was sent only once.
+    /// If the client has been idle for so long that its session might expire within the
+    /// [timeout](ClientConfig::timeout), it first replaces the session. A session can still expire
+    /// during a call: the cluster may evict it (because there are too many sessions, or their
+    /// replies take too much memory) or lose its data, or this machine may be suspended. It is then
+    /// unknown whether the command ran, even if it was sent only once.
     ///
     /// # Errors
     /// If there is no reply in time, the session expired, or the command is too long.
@@ -182,12 +183,12 @@ impl Client {
         }
     }
 
-    /// Reads from the state of any node. The read is linearizable: it reflects every command that
-    /// was answered before this call. It adds nothing to the log. The
-    /// [reader](crate::UdpTransport::with_reader) of the node interprets the question.
+    /// Performs a linearizable read, which any node can serve. The result reflects every command
+    /// that was acknowledged before this call. The read adds nothing to the log. The node's
+    /// [reader](crate::UdpTransport::with_reader) interprets the query in `question`.
     ///
     /// # Errors
-    /// If there is no answer in time, or the node has no reader, or that panics.
+    /// If there is no reply in time, the node has no reader, or the reader panics.
     pub fn read(&mut self, question: impl Into<Bytes>) -> Result<Bytes, ClientError> {
         let until = self.until();
         let ask = AnyAsk::Read(question.into());
@@ -219,18 +220,19 @@ impl Client {
         }
     }
 
-    /// Transfers the leadership, and returns when that node is the leader. If another node becomes
-    /// the leader first, the request is sent to that leader.
+    /// Transfers leadership to node `to`, and returns once it is the leader. If another node
+    /// becomes the leader first, the client retries the request there.
     ///
     /// # Errors
-    /// If the node is not a voter, does not reply, lacks many entries, or does not become the
-    /// leader in time.
+    /// If the node is not a voter, does not reply, lags far behind, or does not become the leader
+    /// in time.
     pub fn transfer_leadership(&mut self, to: u64) -> Result<(), ClientError> {
         self.transfer(AnyAsk::Transfer(NodeId(to)))
     }
 
-    /// As [`transfer_leadership`](Client::transfer_leadership), also to a node that does not reply
-    /// or lacks many entries. It is tried once, because the cluster accepts no commands meanwhile.
+    /// Like [`transfer_leadership`](Client::transfer_leadership), even if the node does not reply
+    /// or lags far behind. It makes only one attempt, because the cluster accepts no commands
+    /// during a leadership transfer.
     ///
     /// # Errors
     /// If the node is not a voter, or does not become the leader in time.
@@ -246,9 +248,9 @@ impl Client {
         }
     }
 
-    /// Makes a node take a snapshot of its state and discard the log entries that it covers.
-    /// Returns the last of these entries. If the node is not one of the
-    /// [servers](ClientConfig::servers), its address is taken from the list of members.
+    /// Makes a node take a snapshot and compact its log. Returns the position of the last entry
+    /// that the snapshot covers. If the node is not one of the [servers](ClientConfig::servers),
+    /// its address is taken from the list of members.
     ///
     /// # Errors
     /// If there is no answer in time, or the node is not a member, or its address is unknown.

@@ -14,9 +14,9 @@ use crate::codec::{MAX_CONTENT, MAX_LONG};
 /// How often the client reads a long value that is replaced meanwhile.
 const ATTEMPTS: usize = 5;
 
-/// A reader for clients of a key-value store: the question is a key, and the answer is a
-/// [`Reply::Value`]. It also answers the questions of [`KvClient`] for lists of keys and for parts
-/// of values. Pass it to [`UdpTransport::with_reader`](crate::UdpTransport::with_reader).
+/// A reader for a key-value store: the query is a key, and the result is a [`Reply::Value`]. It
+/// also serves the queries with which [`KvClient`] lists keys and reads large values in parts. Pass
+/// it to [`UdpTransport::with_reader`](crate::UdpTransport::with_reader).
 pub fn kv_reader(store: KvStore) -> impl Fn(&[u8]) -> Bytes + Send + Sync + 'static {
     move |question| kv_questions::answer(&store, question).contiguous().clone()
 }
@@ -32,7 +32,7 @@ pub struct KvClient {
 pub enum Swapped {
     /// The value was the expected one, and has been replaced.
     Done,
-    /// The value was this one, and is unchanged.
+    /// The comparison failed, and nothing was changed. Contains the current value.
     Found(Option<Bytes>),
 }
 
@@ -45,8 +45,8 @@ impl KvClient {
         Client::connect(config).map(KvClient::from)
     }
 
-    /// Returns the value of a key, or `None` if the key does not exist. The read is linearizable.
-    /// A value that appends have made longer than 16 MiB is read in parts.
+    /// Returns the value of a key, or `None` if the key does not exist. The read is linearizable. A
+    /// value that has grown beyond 16 MiB through appends is read in parts.
     ///
     /// # Errors
     /// See [`Client::read`].
@@ -66,10 +66,10 @@ impl KvClient {
     }
 
     /// Returns a page of the keys that begin with `prefix`, as [`KvStore::keys`] does. Each page is
-    /// a linearizable read of its own, so a key that exists all the time is listed exactly once.
+    /// a separate linearizable read. A key that exists throughout the listing appears exactly once.
     ///
     /// # Errors
-    /// See [`Client::read`]. Also if the node runs a release without lists of keys.
+    /// See [`Client::read`]. Also fails if the node runs a release that cannot list keys.
     pub fn keys(
         &mut self,
         prefix: &str,

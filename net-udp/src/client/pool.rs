@@ -50,10 +50,10 @@ pub(super) fn record_request<T>(
     ADMISSION.set(admission);
 }
 
-/// Several clients that work for any number of tasks. Each client has a thread and one call at a
-/// time; further calls wait for a free client, and not in a thread of their own.
+/// A pool of clients that any number of async tasks can share. Each client has its own thread and
+/// runs one call at a time. Further calls wait in a queue, without occupying a thread.
 ///
-/// Clones share the clients. When the last one is dropped, the clients finish the calls that were
+/// Clones share the pool. When the last clone is dropped, the clients finish the calls that were
 /// not cancelled, and close their sessions.
 ///
 /// ```no_run
@@ -114,7 +114,7 @@ impl<C: Send + 'static> ClientPool<C> {
     /// [`KvClient`](crate::KvClient)s.
     ///
     /// # Errors
-    /// The first one of `clients`, or [`ClientError::Socket`] if the system cannot create a thread.
+    /// The first error in `clients`, or [`ClientError::Socket`] if a thread cannot be started.
     pub fn start(
         clients: impl IntoIterator<Item = Result<C, ClientError>>,
     ) -> Result<ClientPool<C>, ClientError> {
@@ -134,25 +134,28 @@ impl<C: Send + 'static> ClientPool<C> {
         })
     }
 
-    /// Runs a call on the next free client. Calls begin in their order. The time that a call waits
-    /// for a client counts for the [timeout](crate::ClientConfig::timeout) of its first request.
+    /// Runs a call on the next free client. Calls start in FIFO order. Time in the queue counts
+    /// against the [timeout](crate::ClientConfig::timeout) of the call's first request.
     ///
-    /// That request is [not sent](crate::LastResponse::NotSent) if less than a hundredth of the
-    /// timeout is left. If requests time out after a long wait, and newer calls have more time,
-    /// the pool demands up to half of the timeout until its queue is empty. So an overloaded pool
-    /// keeps its rate: a few calls time out, and the rest of the surplus fails unsent.
+    /// An overloaded pool sheds load to keep up its throughput. The first request is [not
+    /// sent](crate::LastResponse::NotSent) if less than 1 % of its timeout is left. If requests
+    /// time out after a long wait while newer calls have more time left, the pool raises this
+    /// threshold to at most half of the timeout, until its queue is empty. As a result, a few calls
+    /// time out, and the other excess calls fail without being sent.
     ///
-    /// The call begins at once if a client is free, and continues if the future is dropped after
-    /// that. If the future is dropped while the call waits for a client:
+    /// The call starts at once if a client is free. Once started, it continues even if the future
+    /// is dropped. If the future is dropped while the call is still queued, there are two cases:
     ///
-    /// - after a poll, as by a timeout, the call is cancelled;
-    /// - without a poll, the call runs, and has its whole timeout.
+    /// - If the future has been polled, for example by an async timeout, the call is cancelled.
+    /// - If it has never been polled, the call still runs, and gets its full timeout.
     ///
-    /// A call fails only when it has a client. So it can outlast its timeout behind calls that were
-    /// dropped without a poll, and behind closures with further requests or work of their own.
+    /// A queued call cannot fail until it gets a client. It can therefore exceed its timeout if it
+    /// is queued behind calls whose futures were dropped unpolled, or behind closures that make
+    /// several requests or do other work.
     ///
-    /// If the closure panics, only this call fails, and the pool keeps the client. A client numbers
-    /// each command before it sends it, so no later command runs twice or gets another's reply.
+    /// If the closure panics, only this call fails, and the pool keeps the client. That is safe
+    /// because a client assigns each command's sequence number before sending it, so no later
+    /// command can run twice or get the wrong reply.
     pub fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce(&mut C) -> T + Send + 'static,

@@ -20,12 +20,12 @@ use crate::socket::{any_address, is_timeout};
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum QueryError {
-    /// The system provided no socket, or sending failed.
+    /// Opening the socket or sending failed.
     #[error("cannot query {addr}: {source}")]
     Socket {
         /// The queried address.
         addr: SocketAddr,
-        /// The error of the system.
+        /// The I/O error.
         source: io::Error,
     },
     /// No process listens on this address.
@@ -58,7 +58,7 @@ pub enum QueryError {
         /// Why the answer is invalid.
         why: Invalid,
     },
-    /// This machine found no IP address for a host name. Nothing was sent.
+    /// The host name could not be resolved. Nothing was sent.
     #[error("cannot resolve {name}: check the name and the resolver of this machine: {source}")]
     Unresolved {
         /// The host name.
@@ -71,10 +71,12 @@ pub enum QueryError {
 /// The number of requests that are sent, since each may be lost.
 const ATTEMPTS: u32 = 4;
 
-/// Requests the status of the node at `addr`, and waits up to `timeout` for the answer. Repeats the
-/// request a few times, because datagrams may be lost. A node answers even after its disk has
-/// failed, as long as its process runs. Its receiver thread sends the answer, so there is none
-/// while that thread waits for the disk or after it has panicked.
+/// Requests the status of the node at `addr`, and waits up to `timeout` for the reply. Retries a
+/// few times, because datagrams may be lost.
+///
+/// A node replies even after its disk has failed, as long as its process is running. However, the
+/// reply comes from its receiver thread, so there is none while that thread is blocked on the disk
+/// or after it has panicked.
 ///
 /// # Errors
 /// If there is no valid answer; see [`QueryError`].
@@ -86,7 +88,7 @@ pub fn query_status(
     query_status_with_keys(addr, cluster, timeout, None)
 }
 
-/// As [`query_status`], for a node with [keys](crate::UdpConfig::keys).
+/// Like [`query_status`], for a node with [keys](crate::UdpConfig::keys).
 ///
 /// # Errors
 /// If there is no valid answer; see [`QueryError`].
@@ -105,8 +107,8 @@ pub fn query_status_with_keys(
     Query::new(addr, cluster, timeout, keys).run(request, decode)
 }
 
-/// Requests the details of a node's status, like [`query_status`]. Returns `None` if the node is of
-/// an earlier release, which has none.
+/// Requests the details of a node's status, like [`query_status`]. Returns `None` if the node runs
+/// a release that does not report details.
 ///
 /// # Errors
 /// If there is no valid answer; see [`QueryError`].
@@ -118,7 +120,7 @@ pub fn query_details(
     query_details_with_keys(addr, cluster, timeout, None)
 }
 
-/// As [`query_details`], for a node with [keys](crate::UdpConfig::keys).
+/// Like [`query_details`], for a node with [keys](crate::UdpConfig::keys).
 ///
 /// # Errors
 /// If there is no valid answer; see [`QueryError`].
@@ -216,8 +218,8 @@ impl<'a> Query<'a> {
 /// Decodes an answer of a cluster.
 type Decode<T> = fn(&[u8], u64) -> Result<T, Invalid>;
 
-/// As [`query_status_with_keys`], for an address that may be a host name. It tries all IP addresses
-/// of the name, and also returns the one at which a node has answered. The `timeout` includes the
+/// Like [`query_status_with_keys`], for an address that may be a host name. It tries all IP
+/// addresses of the name, and also returns the one that answered. The `timeout` includes the
 /// lookup.
 ///
 /// # Errors

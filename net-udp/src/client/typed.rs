@@ -20,11 +20,11 @@ pub fn typed_reader<S: Queryable + 'static>(
     move |query| state.answer(query)
 }
 
-/// A client of a cluster whose state has the type `S`. It accepts only the commands and queries of
-/// that state. A [`ClientPool`](crate::ClientPool) of such clients serves async code.
+/// A client of a cluster whose state has the type `S`. It accepts only that state's commands and
+/// queries. For async code, put these clients into a [`ClientPool`](crate::ClientPool).
 ///
-/// Messages name no types, so `S` must be the type that the nodes run. Give each service its own
-/// cluster number.
+/// Messages carry no type information, so `S` must be the type that the nodes run. Give each
+/// service its own cluster number to prevent a mix-up.
 ///
 /// ```
 /// use biglock::typed::Queryable;
@@ -78,7 +78,7 @@ impl<S: State> TypedClient<S> {
     /// Creates a client; see [`Client::connect`].
     ///
     /// # Errors
-    /// See there.
+    /// See [`Client::connect`].
     pub fn connect(config: ClientConfig) -> Result<TypedClient<S>, ClientError> {
         Client::connect(config).map(TypedClient::from)
     }
@@ -96,15 +96,15 @@ impl<S: State> TypedClient<S> {
         Ok(typed::decode_reply::<S::Command>(&reply)?)
     }
 
-    /// The client, for members, backups and the leadership. It checks no types.
+    /// The underlying untyped client, for membership changes, backups and leadership transfers.
     pub fn client(&mut self) -> &mut Client {
         &mut self.client
     }
 }
 
 impl<S: Queryable> TypedClient<S> {
-    /// Asks any node, which needs a [`typed_reader`]. The answer is linearizable; see
-    /// [`Client::read`].
+    /// Runs a linearizable query on any node; see [`Client::read`]. The nodes need a
+    /// [`typed_reader`].
     ///
     /// # Errors
     /// If there is no answer in time, or the node has no reader or cannot decode the query.

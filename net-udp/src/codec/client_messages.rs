@@ -14,12 +14,12 @@ use super::header::kind::{CLIENT_REPLY, CLIENT_REQUEST};
 use super::header::{Invalid, NO_NODE, decode, encode, split};
 use crate::compat::request_body::RequestBody;
 
-/// A request of a client. Repetitions have the same number.
+/// A client's request. Retries have the same `xid`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientRequest<A = RequestBody> {
     /// The random number that identifies the client.
     pub client: u64,
-    /// The number of the request (the XID of lecture 2). The reply contains the same number.
+    /// The request ID (the XID of lecture 2), which the reply echoes.
     pub xid: u64,
     /// The content of the request: an [`AnyAsk`] or a [`RequestBody`].
     pub ask: A,
@@ -54,12 +54,12 @@ pub enum AnyAsk {
         /// Its new address.
         address: String,
     },
-    /// Returns a chunk of a backup. For any node. The request with offset 0 begins the backup, and
-    /// the node is [busy](Outcome::Busy) until it has the snapshot. Each further chunk follows the
-    /// one before. Nodes of releases without backups do not answer.
+    /// Returns a chunk of a backup. For any node. The request with offset 0 starts the backup, and
+    /// the node replies [busy](Outcome::Busy) until the snapshot is ready. Chunks must be requested
+    /// in order. Releases that do not support backups do not reply.
     ///
-    /// The answer is an [`Outcome::Value`] with an encoded enum: variant 0 has the length of the
-    /// backup (8 bytes) and the chunk, and variant 1 a text with the reason why the backup ended.
+    /// The reply is an [`Outcome::Value`] with an encoded enum. Variant 0 holds the size of the
+    /// backup (8 bytes) and the chunk. Variant 1 holds a string that says why the backup ended.
     Backup {
         /// A random number that identifies the backup.
         number: u64,
@@ -75,14 +75,14 @@ pub enum AnyAsk {
 pub struct ClientReply {
     /// The client.
     pub client: u64,
-    /// The number of the request.
+    /// The request ID.
     pub xid: u64,
     /// The result.
     pub outcome: Outcome,
 }
 
-/// The result of a request. It refers to one datagram, and not to repetitions of the request or
-/// duplicates that the network created.
+/// The result of one attempt at a request. It says nothing about what happened to retries of the
+/// request, or to duplicates that the network created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// The reply from the session.
@@ -116,7 +116,7 @@ pub enum Outcome {
     TooLarge {
         /// The length of the command, in bytes.
         size: u64,
-        /// The highest length that this node accepts, in bytes.
+        /// The largest command that this node accepts, in bytes.
         limit: u64,
     },
     /// The request was executed, but its answer does not fit into a datagram of this node.
@@ -140,11 +140,11 @@ impl Outcome {
     }
 }
 
-/// Why a node refuses a request that is invalid now or in general.
+/// Why a node refused a request. Some reasons are temporary.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refused {
-    /// The change of the membership is invalid.
+    /// The membership change is invalid.
     #[error(transparent)]
     Change(#[from] BadChange),
     /// The learner cannot become a voter before it has caught up.
@@ -162,20 +162,20 @@ pub enum Refused {
     /// The node has no reader.
     #[error("the node does not serve reads: start its transport with `with_reader`")]
     NoReads,
-    /// The learner cannot become a voter while it does not reply. As a voter it could stop the
-    /// cluster. Clients of release 0.1.0 get no answer instead.
+    /// The learner is not responding, so promoting it could make the cluster unavailable. Clients
+    /// of release 0.1.0 get no reply instead.
     #[error("the learner does not reply: start it, check the network, or force the promotion")]
     Silent,
-    /// The address of the new member cannot be valid, or the learner there refuses this cluster.
-    /// Clients of release 0.1.0 get no answer instead. As the answer to a read, it is a
-    /// [panic](crate::ClientError::ReaderPanicked).
+    /// The new member's address is invalid, or the learner at that address refuses this cluster.
+    /// Clients of release 0.1.0 get no reply instead. In the reply to a read, this variant reports
+    /// that the [reader panicked](crate::ClientError::ReaderPanicked).
     #[error("{why}")]
     Address {
         /// What is wrong, and how to correct it.
         why: String,
     },
-    /// The cluster would stop after the change, or during the transfer. Clients of release 0.1.0
-    /// get no answer instead.
+    /// The cluster would be unavailable after the membership change, or during the leadership
+    /// transfer. Clients of release 0.1.0 get no reply instead.
     #[error("{why}")]
     Risky {
         /// What is missing.
@@ -184,12 +184,12 @@ pub enum Refused {
     /// The node did not become the leader in time. A forced transfer is tried once.
     #[error("{0} did not become the leader in time")]
     NotTransferred(NodeId),
-    /// The node that answered was removed from the cluster. Clients of release 0.1.0 get the answer
-    /// of a node without a leader instead.
+    /// The replying node has been removed from the cluster. Clients of release 0.1.0 are told
+    /// instead that the node knows no leader.
     #[error("the node was removed from the cluster")]
     Removed,
-    /// The node has no room for the snapshot. It continues. Clients of release 0.3.0 and before
-    /// get no answer instead.
+    /// The node does not have enough disk space for the snapshot, but keeps running. Clients of
+    /// release 0.3.0 and earlier get no reply instead.
     #[error("{why}")]
     NoRoom {
         /// The file, the cause and the remedy.
@@ -199,8 +199,8 @@ pub enum Refused {
 
 impl Refused {
     /// Whether [`Client::force_change_members`](crate::Client::force_change_members) or
-    /// [`Client::force_transfer_leadership`](crate::Client::force_transfer_leadership) does it all
-    /// the same.
+    /// [`Client::force_transfer_leadership`](crate::Client::force_transfer_leadership) overrides
+    /// this refusal.
     pub fn can_be_forced(&self) -> bool {
         matches!(
             self,
@@ -233,13 +233,13 @@ pub fn encode_client_request<'a>(
     encode(buffer, cluster, NO_NODE, CLIENT_REQUEST, request)
 }
 
-/// Marks an encoded client request: the client can receive a long reply in fragments. Release 0.1.0
-/// ignores the mark.
+/// Sets a flag in an encoded request to say that the client can receive a fragmented reply. Release
+/// 0.1.0 ignores the flag.
 pub fn accept_long_reply(request: &mut [u8]) {
     request[9..17].copy_from_slice(&LONG_REPLIES.0.to_be_bytes());
 }
 
-/// Whether a client request has the mark of [`accept_long_reply`].
+/// Whether [`accept_long_reply`] has set its flag in this request.
 pub fn accepts_long_reply(request: &[u8]) -> bool {
     request.get(9..17) == Some(&LONG_REPLIES.0.to_be_bytes())
 }
@@ -257,11 +257,11 @@ pub fn encode_client_reply<'a>(
     encode(buffer, cluster, from, CLIENT_REPLY, reply)
 }
 
-/// Decodes a client request. Returns `None` if the datagram is no client request.
-/// [`decode_request`](super::decode_request) decodes only those that release 0.1.0 knows.
+/// Decodes a client request. Returns `None` for any other kind of datagram.
+/// [`decode_request`](super::decode_request) decodes only the requests that release 0.1.0 knows.
 ///
 /// # Errors
-/// If this is a client request, but not exactly one of this version and cluster.
+/// If the request is malformed, or has the wrong format version or cluster number.
 pub fn decode_client_request(
     bytes: &[u8],
     cluster: u64,
@@ -275,7 +275,7 @@ pub fn decode_client_request(
 /// Decodes a reply that a client received. Also returns the id of the replying node.
 ///
 /// # Errors
-/// If this is not exactly one client reply of this version and cluster.
+/// If the datagram is not a well-formed client reply with this format version and cluster number.
 pub fn decode_client_reply(bytes: &[u8], cluster: u64) -> Result<(NodeId, ClientReply), Invalid> {
     match split(bytes, cluster)? {
         (from, CLIENT_REPLY, payload) => Ok((from, decode(payload)?)),

@@ -12,10 +12,10 @@ use super::header::Invalid;
 use super::header::kind::{CLIENT_REPLY, CLIENT_REQUEST, MESSAGES};
 use crate::joined::Joined;
 
-/// The maximum length of a command, a question or an answer, in bytes.
+/// The maximum size of a command, a query or a reply, in bytes.
 pub const MAX_LONG: usize = 16 << 20;
 
-/// The maximum length of the content of a transfer, in bytes: a command, and what surrounds it.
+/// The maximum size of a fragmented message, in bytes: the largest command plus overhead.
 pub const MAX_CONTENT: usize = MAX_LONG + (64 << 10);
 
 /// A message that arrived in fragments.
@@ -29,7 +29,7 @@ pub enum Content {
     Reply(ClientReply),
 }
 
-/// Encodes Raft messages as the content of a transfer.
+/// Encodes Raft messages for sending in fragments.
 pub fn messages_content(messages: &[Message]) -> Vec<u8> {
     let mut content = vec![MESSAGES];
     for message in messages {
@@ -55,14 +55,14 @@ pub(crate) fn size_of(message: &Message) -> usize {
     }
 }
 
-/// Encodes a request as the content of a transfer. `size` is the length of its command or question.
+/// Encodes a request for sending in fragments. `size` is the length of its command or query.
 pub fn request_content(request: &ClientRequest<impl Serialize>, size: usize) -> Vec<u8> {
     let mut content = Vec::with_capacity(size + 256);
     append(&mut content, &(CLIENT_REQUEST, request));
     content
 }
 
-/// Encodes a reply as the content of a transfer.
+/// Encodes a reply for sending in fragments.
 pub fn reply_content(reply: &ClientReply) -> Vec<u8> {
     let mut content = Vec::with_capacity(reply.outcome.size() as usize + 256);
     append(&mut content, &(CLIENT_REPLY, reply));
@@ -95,10 +95,10 @@ pub(crate) fn request_of_reply(beginning: &[u8]) -> Option<(u64, u64)> {
     Some((rest.try_get_u64().ok()?, rest.try_get_u64().ok()?))
 }
 
-/// Decodes the content of a transfer from `from` to `to`. Commands share its memory.
+/// Decodes a reassembled message from `from` to `to`. Commands share the memory of `content`.
 ///
 /// # Errors
-/// If it is not exactly one message, or a list of Raft messages.
+/// If `content` is not a well-formed request, reply or list of Raft messages.
 pub fn decode_content(content: Vec<u8>, from: NodeId, to: NodeId) -> Result<Content, Invalid> {
     let mut content = Bytes::from(content);
     match content.try_get_u8().map_err(|_| Invalid::Truncated)? {

@@ -11,8 +11,8 @@ use crate::compat::only_in_text::{self, is_zero};
 /// Invalid data is counted once per datagram, or once for the rest of a datagram that was valid up
 /// to there.
 ///
-/// Each number is exact. They are read one after the other, so their sum may be off by the latest
-/// datagrams.
+/// Each counter is exact, but they are not read atomically, so their sum may be off by the most
+/// recent datagrams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Counters {
@@ -49,8 +49,7 @@ pub struct Counters {
     /// Dropped: without the hash of a known [key](crate::Keys), or altered. 0 without keys.
     #[serde(default, with = "only_in_text", skip_serializing_if = "is_zero")]
     pub unauthenticated: u64,
-    /// Dropped: authenticated, but it arrived before, or was meant for an earlier run of the node.
-    /// 0 without keys.
+    /// Dropped: authentic, but a duplicate or meant for an earlier run of the node. 0 without keys.
     #[serde(default, with = "only_in_text", skip_serializing_if = "is_zero")]
     pub replayed: u64,
 }

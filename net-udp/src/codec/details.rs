@@ -27,13 +27,13 @@ pub struct Details {
     pub status: StatusDetails,
     /// The counters of the node.
     pub metrics: Metrics,
-    /// The condition of its disk. `None` if the node is of a release before 0.3.0. The serialized
-    /// form does not have it.
+    /// The health of the node's disk. `None` if the node runs a release before 0.3.0. This field is
+    /// not serialized.
     #[serde(skip)]
     pub disk: Option<DiskStatus>,
 }
 
-/// Encodes the question for details. It is as long as the longest answer.
+/// Encodes a request for details, padded to the size of the largest reply.
 pub fn encode_details_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -> &[u8] {
     encode_status_request(buffer, cluster);
     buffer[STATUS_DATAGRAM - 1] = FOR_DETAILS;
@@ -63,10 +63,10 @@ pub fn asks_for_details(request: &[u8]) -> bool {
     request.len() == STATUS_DATAGRAM && request.last() == Some(&FOR_DETAILS)
 }
 
-/// Encodes the answer of this node. The condition of the disk follows the rest, if there is one.
+/// Encodes a node's details, followed by its disk status if that is present.
 ///
 /// # Errors
-/// If it is too long.
+/// If the details do not fit into the buffer.
 pub fn encode_details<'a>(
     buffer: &'a mut [u8; STATUS_DATAGRAM],
     cluster: u64,
@@ -86,10 +86,10 @@ pub fn encode_details<'a>(
     }
 }
 
-/// Decodes the answer. `None` if the node is of an earlier release, and has sent its report.
+/// Decodes the reply. Returns `None` if the node runs an old release, and sent its report instead.
 ///
 /// # Errors
-/// If this is not exactly one answer of this version and cluster.
+/// If the datagram is not a well-formed reply with this format version and cluster number.
 pub fn decode_details(bytes: &[u8], cluster: u64) -> Result<Option<Details>, Invalid> {
     match split(bytes, cluster)? {
         (_, STATUS_DETAILS, payload) => match decode(payload) {

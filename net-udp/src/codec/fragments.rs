@@ -25,13 +25,13 @@ const MIN_FRAGMENT: usize = 256;
 /// The number of bytes with bits in an ack. It covers more fragments than a sender has in flight.
 pub(crate) const MAX_BITS: usize = 1024;
 
-/// A part of a message.
+/// One fragment of a large message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fragment<B> {
-    /// The transfer. The upper half identifies the sender's process, the lower half is a number
-    /// that increases with each transfer.
+    /// The ID of the transfer. The upper half identifies the sender's process, and the lower half
+    /// increases with each transfer.
     pub transfer: u64,
-    /// The number of this datagram in its transfer. A repeated fragment has a new number.
+    /// The sequence number of this datagram in its transfer. A retransmission gets a new one.
     pub number: u32,
     /// The length of the whole content, in bytes.
     pub total: u32,
@@ -53,22 +53,24 @@ impl<B: AsRef<[u8]>> Fragment<B> {
     }
 }
 
-/// What the receiver has of a transfer.
+/// A selective acknowledgement: which fragments of a transfer the receiver has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ack<B> {
-    /// The transfer.
+    /// The ID of the transfer.
     pub transfer: u64,
-    /// Identifies the receiver's copy. It changes if the receiver lost its fragments.
+    /// Identifies the receiver's attempt at reassembly. If it changes, the receiver has lost its
+    /// fragments, and the sender must start over.
     pub copy: u32,
     /// The highest [`number`](Fragment::number) that arrived.
     pub latest: u32,
     /// All fragments before this position have arrived.
     pub next: u32,
-    /// One bit per fragment from `next` on, beginning with the lowest: whether it has arrived.
+    /// One bit per fragment, starting with `next` in the lowest bit. It is set if the fragment has
+    /// arrived.
     pub bits: B,
 }
 
-/// A datagram that belongs to the transfer of a long message.
+/// A datagram of the protocol for [fragmented messages](super#long-messages).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part<'a> {
     /// A handshake: asks whether the receiver supports fragments, and whether a datagram of this
@@ -85,12 +87,12 @@ pub enum Part<'a> {
         number: u32,
         /// The length of the handshake that arrived, in bytes.
         length: u32,
-        /// The size of the sender's receive buffer, in bytes.
+        /// The size of the replying socket's receive buffer, in bytes.
         buffer: u32,
     },
-    /// A part of a message.
+    /// A fragment.
     Piece(Fragment<&'a [u8]>),
-    /// What has arrived.
+    /// An acknowledgement.
     Receipt(Ack<&'a [u8]>),
 }
 

@@ -10,13 +10,13 @@ use thiserror::Error;
 /// The version of the format. Increment it with every change of the format.
 pub const VERSION: u8 = 2;
 
-/// The length of the longest datagram that UDP over IPv4 can carry, in bytes. Every node accepts
-/// datagrams up to this length.
+/// The largest datagram that UDP over IPv4 can carry, in bytes. Every node accepts datagrams up to
+/// this size.
 pub const MAX_DATAGRAM: usize = 65_507;
 
-/// The length of the longest datagram that no IPv6 network fragments (MTU 1280, including headers),
-/// in bytes. A longer one is lost if any of its IP packets is. This is the default limit for
-/// sending.
+/// The default size limit for outgoing datagrams, in bytes. With its headers, such a datagram fits
+/// IPv6's minimum MTU of 1,280 bytes. A larger one may be split into several IP packets, and is
+/// lost if any of them is.
 pub const SAFE_DATAGRAM: usize = 1200;
 
 /// The length of a status request, and the maximum length of a status report, in bytes.

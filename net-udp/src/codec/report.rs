@@ -18,9 +18,9 @@ pub struct Report {
     pub status: Status,
     /// The counters of its transport.
     pub counters: Counters,
-    /// What each thread of the node is doing, one line per thread. If there are many threads, the
-    /// last lines are missing. Before them, there is a line with [`!`](Report::mismatches) for each
-    /// node whose data folder does not fit.
+    /// What each thread of the node is doing, one line per thread. With many threads, the list is
+    /// truncated. It is preceded by one line starting with [`!`](Report::mismatches) for each node
+    /// whose data directory has a mismatched identity.
     pub threads: String,
 }
 
@@ -61,7 +61,7 @@ impl Report {
         }
     }
 
-    /// The nodes that do not work together with this one, with the reason.
+    /// The nodes that cannot work with this one because of an identity mismatch, with the reason.
     pub fn mismatches(&self) -> impl Iterator<Item = &str> {
         let lines = self.threads.lines();
         lines.filter_map(|line| line.strip_prefix(MISMATCH))
@@ -76,7 +76,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// Encodes a status request. Padding makes it as long as the longest answer.
+/// Encodes a status request, padded to the size of the largest reply.
 pub fn encode_status_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -> &[u8] {
     buffer.fill(0);
     encode(buffer, cluster, NO_NODE, STATUS_REQUEST, &()).expect("the header fits");
@@ -103,7 +103,7 @@ pub fn encode_report<'a>(
 /// Decodes the answer to a status request.
 ///
 /// # Errors
-/// If this is not exactly one status report of this version and cluster.
+/// If the datagram is not a well-formed status report with this format version and cluster number.
 pub fn decode_report(bytes: &[u8], cluster: u64) -> Result<Report, Invalid> {
     match split(bytes, cluster)? {
         (_, STATUS_REPORT, payload) => decode(payload),

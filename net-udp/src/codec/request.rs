@@ -19,8 +19,8 @@ pub enum Request<'a> {
 /// Decodes a datagram that a node of this cluster received.
 ///
 /// # Errors
-/// If this is not exactly one request of this version and cluster. Raft messages are validated
-/// later, when the iterator returns them.
+/// If the datagram is not a well-formed request with this format version and cluster number. Raft
+/// messages are validated later, when the iterator returns them.
 pub fn decode_request(bytes: &[u8], cluster: u64) -> Result<Request<'_>, Invalid> {
     let (from, kind, payload) = split(bytes, cluster)?;
     match kind {

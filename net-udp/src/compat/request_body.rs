@@ -5,7 +5,7 @@ use biglock::{NodeId, SessionRequest};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The content of a request that every release can decode. Its encoding is that of the same
+/// The subset of requests that every release can decode. Each variant has the same encoding as in
 /// [`AnyAsk`](crate::codec::AnyAsk).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RequestBody {

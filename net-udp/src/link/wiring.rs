@@ -30,15 +30,15 @@ impl Link {
         if self.id == NO_NODE {
             tracing::warn!(
                 target: LOG, node,
-                "the id 0 marks a client, so other nodes drop the messages of this one: number the \
-                 nodes from 1"
+                "node ID 0 is reserved for clients, so other nodes drop this node's messages: \
+                 number the nodes from 1"
             );
         }
         for &(peer, address) in peers {
             let remedy = if address.port() == 0 {
                 "use the port that `local_addr` of its transport returns"
             } else if usable(vec![canonical(address)], canonical(local)).is_err() {
-                "use one version of IP for both, or listen on [::]"
+                "use the same IP version for both, or listen on [::]"
             } else {
                 continue;
             };
@@ -53,8 +53,8 @@ impl Link {
         tracing::warn!(
             target: LOG,
             node = self.id.0,
-            "{member} is a member, but this node has no address of it, and has received no message \
-             from it: add it to the peers (`UdpConfig::peers`, `with_peers` or `--peers`)"
+            "{member} is a member, but this node has no address for it, and has received no \
+             message from it: add it to the peers (`UdpConfig::peers`, `with_peers` or `--peers`)"
         );
     }
 }
@@ -148,7 +148,7 @@ impl DroppedMessages {
                 link.cluster
             ),
             Mistake::OwnId => format!(
-                "have the id of this node: correct this node's address of {to}, or the id of the \
+                "carry this node's own ID: correct this node's address of {to}, or the ID of the \
                  sender's transport"
             ),
             Mistake::OtherReceiver => {

@@ -15,9 +15,9 @@ const MAX_LABEL: usize = 63;
 /// The address of a node: an IP address or a host name, with a port. Written as `10.0.0.1:7001`,
 /// `[::1]:7001`, `[fe80::1%eth0]:7001` or `node-1.example:7001`.
 ///
-/// Blanks around the parts, brackets around any host, upper case and the IPv4-mapped form make no
-/// difference. An IPv6 address with the name of an interface counts as a host name, because the
-/// system resolves it.
+/// Parsing normalizes whitespace around the parts, brackets around any host, upper case and
+/// IPv4-mapped addresses. An IPv6 address with an interface name counts as a host name, because the
+/// system has to resolve it.
 ///
 /// ```
 /// use biglock_udp::NodeAddress;
@@ -36,7 +36,7 @@ enum Kind {
     Name { host: String, port: u16 },
 }
 
-/// Why a text is not the address of a node, and how to correct it.
+/// Why a string is not a valid node address, and how to correct it.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct InvalidAddress(String);
@@ -58,7 +58,7 @@ impl NodeAddress {
         }
     }
 
-    /// The current IP addresses, at least one. Asks the resolver of the system about a host name,
+    /// Returns the current IP addresses, at least one. A host name goes to the system's resolver,
     /// which may block for several seconds.
     ///
     /// # Errors
@@ -87,7 +87,7 @@ impl NodeAddress {
     /// Checks that other nodes can send to this address: it names one machine and a port.
     ///
     /// # Errors
-    /// If the port is 0, or the IP address is that of no single machine.
+    /// If the port is 0, or the IP address does not identify a single machine.
     pub fn check_reachable(&self) -> Result<(), InvalidAddress> {
         let one_machine = self.ip().is_none_or(|address| {
             let ip = address.ip();

@@ -83,7 +83,7 @@ impl HostLookups for Resolver {
 }
 
 impl NodeAddress {
-    /// As [`resolve`](NodeAddress::resolve), but waits only up to `timeout`.
+    /// Like [`resolve`](NodeAddress::resolve), but waits at most `timeout`.
     ///
     /// # Errors
     /// If the host name is unknown. [`io::ErrorKind::TimedOut`] if the resolver takes longer.

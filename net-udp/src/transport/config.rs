@@ -28,7 +28,7 @@ use crate::socket::{Datagrams, Socket};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct UdpConfig {
-    /// The id of this node.
+    /// This node's ID.
     pub id: NodeId,
     /// The cluster number. It must be the same on every node, and differ from those of other
     /// clusters in the network.
@@ -40,39 +40,42 @@ pub struct UdpConfig {
     /// added or moved has an address in the log, too, which takes precedence. Default: empty.
     /// [`with_peers`](crate::UdpTransport::with_peers) can set them later.
     pub peers: BTreeMap<NodeId, SocketAddr>,
-    /// Other nodes whose address is a host name. They are like `peers`, and no node should be in
-    /// both. The names are resolved again every 10 s, and at once if a node falls silent, so a node
-    /// may move to another IP address. Default: empty.
+    /// Like `peers`, for nodes whose address is a host name. Do not list a node in both. Names are
+    /// resolved again every 10 s, and at once if a node stops responding, so a node can move to
+    /// another IP address. Default: empty.
     pub hosts: BTreeMap<NodeId, NodeAddress>,
-    /// The longest datagram to send, in bytes. Default: 1,200, which no network fragments. The
-    /// maximum is 65,507. A longer message is sent in fragments. Raise it if the network carries
-    /// longer packets. The node uses them only to receivers where they arrive, and on its own
-    /// machine it always uses longer ones. Every node accepts datagrams up to the maximum.
+    /// The largest datagram to send, in bytes, up to 65,507. Larger messages are sent in fragments.
+    /// Default: 1,200, which avoids IP fragmentation.
+    ///
+    /// Raise it if your network has a larger MTU. The node tests the size for each receiver, and
+    /// uses it only where it gets through. On loopback, fragments are large regardless of this
+    /// setting. Every node accepts datagrams up to the maximum.
     ///
     /// As long as the cluster has a member of release 0.1.0, this also limits the length of a
     /// command, so use the same value on all nodes.
     pub max_datagram: usize,
-    /// Whether the node passes many datagrams in one system call, on Linux (`UDP_SEGMENT` and
-    /// `UDP_GRO`). If the system refuses such a batch, or the network loses it, datagrams leave
-    /// singly. Where batches never arrive, turn it off to save the occasional new attempt. A node
-    /// on a loopback address uses no batches. Default: true.
+    /// Whether to send and receive batches of datagrams in one system call, using GSO and GRO on
+    /// Linux (`UDP_SEGMENT` and `UDP_GRO`). If the kernel rejects a batch or the network drops it,
+    /// the node falls back to single datagrams. It occasionally tries batches again, so turn this
+    /// off where they never work. A node on a loopback address does not batch. Default: true.
     pub offload: bool,
-    /// The shared keys of the cluster. With them, the node accepts only authenticated datagrams,
-    /// and reads the key file again every 10 seconds. All nodes and clients need them. Default:
-    /// `None`.
+    /// The cluster's shared keys. If set, the node accepts only authenticated datagrams, so all
+    /// nodes and clients need the keys. The key file is reloaded every 10 seconds. Default: `None`.
     pub keys: Option<Keys>,
-    /// Whether the node asks the machine of its leader if the process still runs when a heartbeat
-    /// is missing. If not, it notices a crash after the election timeout. Default: true.
+    /// Enables the failure detector: when a heartbeat is overdue, the node asks the leader's
+    /// machine whether the leader's process is still running. With this off, the node notices a
+    /// crash only after the election timeout. Default: true.
     pub check_processes: bool,
-    /// The TCP port by which other machines check this process if theirs gets no ICMP message about
-    /// the UDP port. It carries no data. It is not opened on loopback, or without
-    /// `check_processes`. Default: 0, so the system chooses it; set it to pass a firewall.
+    /// The TCP port that other nodes' failure detectors probe if they get no ICMP message about
+    /// this node's UDP port. It carries no data, and is not opened on loopback or if
+    /// `check_processes` is off. Default: 0, so the system chooses it. Set a fixed port to allow it
+    /// in a firewall.
     pub probe_port: u16,
-    /// The size of the receive buffer of the system, in bytes (`SO_RCVBUF`). Datagrams that do not
-    /// fit are lost. Default: 4 MiB, or the maximum that the system allows.
+    /// The size of the socket's receive buffer, in bytes (`SO_RCVBUF`). Datagrams that do not fit
+    /// are lost. Default: 4 MiB, or the maximum that the system allows.
     pub receive_buffer: Option<usize>,
-    /// The size of the send buffer of the system, in bytes (`SO_SNDBUF`). Sending blocks while it
-    /// is full. Default: 1 MiB, or the maximum that the system allows.
+    /// The size of the socket's send buffer, in bytes (`SO_SNDBUF`). Sending blocks while it is
+    /// full. Default: 1 MiB, or the maximum that the system allows.
     pub send_buffer: Option<usize>,
 }
 
@@ -112,8 +115,8 @@ impl UdpConfig {
         if !is_max_datagram(self.keys.is_some(), self.max_datagram) {
             let asked = self.max_datagram;
             let what = format!(
-                "max_datagram is {asked} bytes: set it to {SAFE_DATAGRAM}, which no network \
-                 fragments, or to at most {MAX_DATAGRAM}"
+                "max_datagram is {asked} bytes: set it to {SAFE_DATAGRAM}, which avoids IP \
+                 fragmentation, or to at most {MAX_DATAGRAM}"
             );
             return Err(TransportError::new(what, None));
         }

@@ -26,18 +26,16 @@ use crate::peers::{Addresses, NodeAddress};
 use crate::server::Reader;
 use crate::socket::Datagrams;
 
-/// A node's connection to the network: one UDP socket. Any thread can send, and the thread
-/// "receiver" receives. The thread "sender" sends the messages that do not fit into a datagram. The
-/// thread "process checks" finds out whether the process of a silent leader has ended. Each lookup
-/// of a host name or of the key file has a thread for as long as it takes.
+/// A node's connection to the network: one UDP socket, on which any thread can send. The [crate
+/// documentation](crate#threads) lists the transport's own threads.
 ///
 /// A transport serves one node, and can be started once. A clone is another handle to the same
 /// socket. Keep a clone to read the [counters](UdpTransport::counters) after the node has taken the
 /// transport. Stopping a clone has no effect unless that clone was started. The address is released
 /// when the transport stops, or when the last handle is dropped.
 ///
-/// To stop the receiver, the socket sends a datagram to itself, which takes effect immediately. If
-/// that is lost (because of a firewall, or because this machine no longer has the address),
+/// To stop its receiver thread immediately, the transport sends a datagram to itself. If that
+/// datagram is lost (because of a firewall, or because this machine no longer has the address),
 /// stopping takes up to a second.
 pub struct UdpTransport {
     pub(crate) link: Arc<Link>,
@@ -86,7 +84,7 @@ impl UdpTransport {
         })
     }
 
-    /// Replaces the addresses of the peers, including [`UdpConfig::hosts`]. For addresses that are
+    /// Replaces the peers' addresses, including [`UdpConfig::hosts`]. Use it if the addresses are
     /// known only after all transports have been bound. Call this before the node starts.
     pub fn with_peers(self, peers: BTreeMap<NodeId, SocketAddr>) -> UdpTransport {
         let (link, outside) = (&self.link, &mut Outside::caller());
@@ -97,17 +95,18 @@ impl UdpTransport {
         self
     }
 
-    /// Sets the reader for [reads of clients](crate::Client::read). For each linearizable read,
-    /// `reader` receives the client's question, and returns the answer. The threads of the node
-    /// call it, so it must be fast and must not block. Call this before the node starts.
+    /// Sets the function that serves [client reads](crate::Client::read). For each linearizable
+    /// read, `reader` receives the client's query and returns the result. It runs on the node's
+    /// threads, so it must be fast and must not block. Call this before the node starts.
     ///
-    /// A panic fails only that read, with two exceptions:
+    /// A panic in `reader` fails only that read, with two exceptions:
     ///
-    /// - It poisons a [`Mutex`](std::sync::Mutex) of std that the reader holds, and
-    ///   `lock().unwrap()` in the state machine then stops the node. Write
-    ///   `lock().unwrap_or_else(PoisonError::into_inner)` in both, and let the reader only read.
-    /// - Under `panic = "abort"`, it ends the process. The client then asks the next node, so one
-    ///   question can end all of them. Return an error as the answer instead.
+    /// - If the reader holds a [`std::sync::Mutex`], the panic poisons it, and `lock().unwrap()` in
+    ///   the state machine then stops the node. Use
+    ///   `lock().unwrap_or_else(PoisonError::into_inner)` in both places, and do not modify the
+    ///   state in the reader.
+    /// - With `panic = "abort"`, the panic kills the process. The client then retries at the next
+    ///   node, so one query can kill every node. Return an error as the result instead.
     ///
     /// For a [`KvStore`](biglock::kv::KvStore), use [`kv_reader`](crate::kv_reader).
     pub fn with_reader(

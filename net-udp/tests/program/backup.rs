@@ -176,7 +176,7 @@ fn no_node_starts_on_a_folder_whose_restore_was_killed() {
         "--peers=1=127.0.0.1:1",
         &data,
     ];
-    run(&node).failed_with(&["is incomplete", "repeat it"]);
+    run(&node).failed_with(&["is incomplete", "run it again"]);
 }
 
 #[test]

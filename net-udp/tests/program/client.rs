@@ -262,8 +262,8 @@ fn an_invalid_number_address_or_time_is_refused_with_an_example() {
     let servers = "--servers=1=127.0.0.1:7001";
     let get = |servers: &str| run(&["get", "a", servers]);
     get("--servers=1:127.0.0.1:1").misused(&["is not of the form ID=ADDR", "2=127.0.0.1:7002"]);
-    get("--servers=0=127.0.0.1:1").misused(&["node numbers start at 1"]);
-    get("--servers=one=127.0.0.1:1").misused(&["a node number is expected"]);
+    get("--servers=0=127.0.0.1:1").misused(&["node IDs start at 1"]);
+    get("--servers=one=127.0.0.1:1").misused(&["a node ID is expected"]);
     get("--servers=1=localhost").misused(&["has no port", "an IP address or a host name"]);
     get("--servers=1=10.0.0.300:1").misused(&["names no possible host"]);
     get("--servers=1=127.0.0.1:1,").misused(&["entry 2 of 2", "remove a comma"]);
@@ -286,9 +286,9 @@ fn an_invalid_number_address_or_time_is_refused_with_an_example() {
         &["members", "remove", "foo", servers],
         &["node", "--id=foo"],
     ] {
-        run(args).misused(&["a node number is expected: write for example 2"]);
+        run(args).misused(&["a node ID is expected: write for example 2"]);
     }
-    run(&["transfer", "0", servers]).misused(&["node numbers start at 1"]);
+    run(&["transfer", "0", servers]).misused(&["node IDs start at 1"]);
     for args in [
         &["get", "a", servers, "--timeout-ms=0"][..],
         &["status", "127.0.0.1:7001", "--timeout-ms=0"],

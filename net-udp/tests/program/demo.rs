@@ -280,7 +280,7 @@ fn sigquit_makes_every_node_print_its_threads() {
 fn invalid_settings_are_refused_before_the_demo_starts() {
     run(&["demo", "--heartbeat-ms=200"]).failed_with(&["heartbeat", "200ms"]);
     let nowhere = run(&["demo", "--json=/nowhere/demo.json"]);
-    nowhere.failed_with(&["cannot write /nowhere/demo.json", "an existing folder"]);
+    nowhere.failed_with(&["cannot write /nowhere/demo.json", "an existing directory"]);
     assert_eq!(nowhere.stdout, "", "the demo did not start");
     let two = run(&["demo", "--nodes=2"]);
     assert_eq!(two.status.code(), Some(2), "{two:?}");

@@ -110,7 +110,7 @@ fn a_new_node_is_no_cluster_of_one_at_the_address_of_another() {
     let data = data.to_str().expect("a plain path");
     let words = [
         "`peers` lists only node 1, at",
-        "correct its number",
+        "correct its node ID",
         &format!("--peers 1={}", cluster.addresses[0]),
     ];
     let start = ["node", "--id=1", &listen, &other];

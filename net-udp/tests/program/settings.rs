@@ -89,7 +89,7 @@ fn an_error_in_the_file_names_the_file_the_key_and_a_remedy() {
             "peers = [\"2=127.0.0.1:1\", \"3=127.0.0.1:1\"]",
             &["node 2 and node 3 have the same address, 127.0.0.1:1"],
         ),
-        ("peers = [\"0=127.0.0.1:1\"]", &["node numbers start at 1"]),
+        ("peers = [\"0=127.0.0.1:1\"]", &["node IDs start at 1"]),
         (
             "peers = [\"2=127.0.0.1:0\"]",
             &["other nodes cannot send to 127.0.0.1:0"],
@@ -173,7 +173,7 @@ fn a_data_folder_that_cannot_be_one_is_refused() {
     on(&path).failed_with(&["exists and is not a directory (choose a path"]);
     on(&format!("{path}/below")).failed_with(&["exists and is not a directory"]);
     on("").misused(&["--data <DIR>"]);
-    on("~/node-1").failed_with(&["`data` is ~/node-1", "only a shell replaces ~"]);
+    on("~/node-1").failed_with(&["`data` is ~/node-1", "only a shell expands ~"]);
 }
 
 #[test]

@@ -34,7 +34,7 @@ fn try_to_write(path: &Path) -> anyhow::Result<()> {
         .with_context(|| {
             let file = path.display();
             format!(
-                "cannot write {file}: choose a file in an existing folder with write permission"
+                "cannot write {file}: choose a file in an existing directory with write permission"
             )
         })?;
     if is_new {

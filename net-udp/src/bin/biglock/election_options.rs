@@ -8,14 +8,15 @@ use biglock::Config;
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Elections")]
 pub struct ElectionOptions {
-    /// The shortest time without a leader after which a node starts an election, in milliseconds
-    /// [default: 150]
+    /// The minimum election timeout: how long a node waits for a leader before it starts an
+    /// election, in milliseconds [default: 150]
     #[arg(long, value_name = "MS")]
     pub election_timeout_min_ms: Option<u64>,
-    /// The longest such time, in milliseconds; a wider range makes split votes rarer [default: 300]
+    /// The maximum election timeout, in milliseconds; a wider range makes split votes rarer
+    /// [default: 300]
     #[arg(long, value_name = "MS")]
     pub election_timeout_max_ms: Option<u64>,
-    /// The time between heartbeats, in milliseconds; at most half of the shortest election timeout
+    /// The heartbeat interval, in milliseconds; at most half of the minimum election timeout
     /// [default: 30]
     #[arg(long, value_name = "MS")]
     pub heartbeat_ms: Option<u64>,
@@ -29,10 +30,10 @@ pub struct ElectionOptions {
     /// random timeouts of the Raft paper [default: true]
     #[arg(long, value_name = "BOOL")]
     pub ordered_succession: Option<bool>,
-    /// How long after a confirmed heartbeat the leader answers reads without asking the others, in
-    /// milliseconds; at most nine tenths of the shortest election timeout. Set it on every node.
-    /// Reads may be stale if clocks run at different speeds, or a virtual machine is paused
-    /// [default: 0, no lease]
+    /// The leader lease: how long after an acknowledged heartbeat the leader serves reads without
+    /// contacting the followers, in milliseconds; at most 90 % of the minimum election timeout. Set
+    /// it on every node. Reads may be stale if clocks run at different speeds, or a virtual machine
+    /// is paused [default: 0, no lease]
     #[arg(long, value_name = "MS")]
     pub lease_ms: Option<u64>,
 }

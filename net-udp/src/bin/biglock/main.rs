@@ -1,4 +1,4 @@
-//! The program `biglock`: runs a node of a replicated key-value store, accesses a running cluster,
+//! The `biglock` binary: runs a node of a replicated key-value store, accesses a running cluster,
 //! and demonstrates failover.
 #![forbid(unsafe_code)]
 

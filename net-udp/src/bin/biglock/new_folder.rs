@@ -47,7 +47,7 @@ impl NewFolder {
         let found = names(path).with_context(cannot)?;
         if let Some(name) = found.iter().find(|name| has_data(path, name)) {
             bail!(
-                "{} is not empty, it has the file {} of a node: choose a new folder",
+                "{} is not empty, it contains a node's file {}: choose a new directory",
                 path.display(),
                 name.display()
             );
@@ -105,7 +105,7 @@ impl Drop for NewFolder {
 pub fn next_steps(id: NodeId, folder: &Path) -> String {
     format!(
         "Start {id} with `--data {}` and only itself in `--peers`. Then start each other node with \
-         `--join` and an empty folder, and add it to the members.",
+         `--join` and an empty data directory, and add it as a member.",
         shell::path(folder)
     )
 }
@@ -114,8 +114,8 @@ pub fn next_steps(id: NodeId, folder: &Path) -> String {
 pub fn refuse_unfinished(folder: &Path) -> anyhow::Result<()> {
     ensure!(
         !folder.join(UNFINISHED).exists(),
-        "{} is incomplete, because `biglock restore` or `biglock recover` has not finished it: \
-         if that no longer runs, delete the files of the folder and repeat it",
+        "{} is incomplete, because `biglock restore` or `biglock recover` has not finished it: if \
+         that command is no longer running, empty the directory and run it again",
         folder.display()
     );
     Ok(())
@@ -159,9 +159,9 @@ fn sync(folder: &Path) -> io::Result<()> {
 /// Where the terms of a new cluster begin.
 #[derive(Debug, clap::Args)]
 pub struct NewTerms {
-    /// Give each leader of the new cluster a higher term than this one. If terms serve as fencing
-    /// tokens, name the highest one that was ever given out. The Unix time is no substitute: the
-    /// new cluster skips up to 2^26 terms, so a later one may get lower terms
+    /// Start the new cluster's terms above this one. If you use terms as fencing tokens, pass the
+    /// highest one ever issued. Do not pass the Unix time instead: a new cluster skips up to 2^26
+    /// terms, so a later restore or recovery could end up with lower terms
     #[arg(long, value_name = "TERM", value_parser = term)]
     above_term: Option<Term>,
 }

@@ -18,30 +18,30 @@ use crate::new_folder::{self, NewFolder, NewTerms};
 use crate::{errors, value_parsers};
 use folder_copy::Source;
 
-/// Make a new cluster of one node from the data folder of a stopped one. For a cluster whose
-/// majority is lost for good.
+/// Create a new single-node cluster from a stopped node's data directory, after a majority of the
+/// nodes is permanently lost.
 ///
-/// Copies the folder to a new one, in which the node is the only member. The old folder is not
-/// changed. All that is copied is checked. Start the node with the new folder, and add new nodes
-/// with --join and empty folders.
+/// This disaster recovery copies the data to a new directory, verifies the copy, and makes the node
+/// its only member. The old directory is not modified. Start the node with the new directory, then
+/// add new nodes with --join and empty data directories.
 ///
-/// All entries of the log are kept, because any of them may have been acknowledged to a client.
-/// Writes that only the lost nodes had are missing. If several folders survived, recover each of
-/// them into a folder of its own, and start only the one whose last entry has the highest term, and
-/// among equal terms the highest index. Other nodes of the old cluster must never start again.
+/// All log entries are kept, because any of them may have been acknowledged to a client. Writes
+/// that only the lost nodes had will be missing. If several data directories survived, recover each
+/// into a separate directory. Start only the one whose last entry has the highest term or, for
+/// equal terms, the highest index. Never start the old cluster's other nodes again.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The number of the node that used the folder
+    /// The ID of the node that used the data directory
     #[arg(long, value_name = "N", value_parser = value_parsers::node_id)]
     id: u64,
-    /// The data folder that survived
+    /// The surviving data directory
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// The new data folder; it must not contain the data of a node
+    /// The new data directory; it must not already contain a node's data
     #[arg(long, value_name = "DIR")]
     into: PathBuf,
-    /// If the folder is damaged, keep what precedes the damage, and print what is lost. Writes that
-    /// were acknowledged may be among it, so first try the other folders
+    /// If the data is damaged, keep everything before the damage, and print what is lost. This may
+    /// lose acknowledged writes, so try the other nodes' data directories first
     #[arg(long)]
     salvage: bool,
     #[command(flatten)]
@@ -105,7 +105,7 @@ fn print_result(found: Found, id: NodeId, into: &Path) -> anyhow::Result<()> {
     if !members.votes(id) {
         writeln!(
             out,
-            "check           {id} was no voter, so its data may be much older"
+            "check           {id} was not a voter, so its data may be much older"
         )?;
     }
     writeln!(
@@ -150,7 +150,7 @@ fn explain(error: anyhow::Error, copy: &Path, args: &Args) -> anyhow::Error {
     } else {
         "; or add --salvage to keep what precedes the damage"
     };
-    anyhow!("{file}: it is damaged: {what} (use another folder or a backup{salvage})")
+    anyhow!("{file}: it is damaged: {what} (use another data directory or a backup{salvage})")
 }
 
 /// Checks the folder, and makes the node the only member, by an entry at the end of its log.
@@ -178,11 +178,13 @@ fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> 
     );
     ensure!(
         !members.ids().eq([id]) || salvaged.is_some(),
-        "{id} is the only member already: start it with this folder"
+        "{id} is the only member already: start it with this data directory"
     );
     let snapshot = stored.snapshot.as_ref().map_or(0, |held| held.last.index);
     let identity = storage.identity(&outside)?;
-    let folder = identity.context("the new folder has no identity")?.folder;
+    let folder = identity
+        .context("the new data directory has no identity")?
+        .folder;
     let batch = only_member(&stored, &members, id, folder, args.terms.above());
     storage.write(&outside, batch)?;
     Ok(Found {

@@ -13,21 +13,21 @@ use crate::new_folder::{self, NewFolder, NewTerms};
 use crate::progress::Progress;
 use crate::{errors, value_parsers};
 
-/// Make a new cluster of one node from a file of `biglock backup`.
+/// Create a new single-node cluster from a file written by `biglock backup`.
 ///
-/// Writes the data folder of its first node. Start the node with that folder. Start the other nodes
-/// with --join and empty folders, and add them. The cluster has a new identity, so its nodes and
-/// those of the former cluster refuse each other, and the sessions of former clients have ended. A
-/// truncated or damaged backup is refused, and leaves nothing behind.
+/// This writes the data directory of the first node. Start that node, then start the others with
+/// --join and empty data directories, and add them. The cluster gets a new identity, so its nodes
+/// and the old cluster's nodes refuse each other, and existing client sessions end. A truncated or
+/// damaged backup is rejected, and leaves no files behind.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The backup; `-` is standard input
     file: PathBuf,
-    /// The number of the first node of the new cluster
+    /// The ID of the new cluster's first node
     #[arg(long, value_name = "N", value_parser = value_parsers::node_id)]
     #[arg(required_unless_present = "check")]
     id: Option<u64>,
-    /// The new data folder; it must not contain the data of a node
+    /// The new data directory; it must not already contain a node's data
     #[arg(
         long,
         value_name = "DIR",
@@ -110,7 +110,8 @@ fn refuse_backup_in(folder: &Path, backup: &Path) -> anyhow::Result<()> {
     let has_such_name = backup.file_name().is_some_and(new_folder::is_of_storage);
     ensure!(
         !has_such_name || backup.parent() != Some(&folder),
-        "it is in the new data folder, and a node would take it for its own file: move it"
+        "it is in the new data directory, where a node would mistake it for one of its own files: \
+         move it"
     );
     Ok(())
 }

@@ -120,9 +120,9 @@ pub fn reachable(text: &str) -> Result<Peer, String> {
 /// Parses a node's number.
 pub fn node_id(text: &str) -> Result<u64, String> {
     match text.parse() {
-        Ok(0) => Err("node numbers start at 1: write for example 2".into()),
+        Ok(0) => Err("node IDs start at 1: write for example 2".into()),
         Ok(id) => Ok(id),
-        Err(_) => Err("a node number is expected: write for example 2".into()),
+        Err(_) => Err("a node ID is expected: write for example 2".into()),
     }
 }
 
@@ -204,7 +204,7 @@ pub fn check_path(key: &str, path: &Path) -> anyhow::Result<()> {
     if let Some(first) = first.filter(|part| !Path::new(part).exists()) {
         let path = path.display();
         return Err(anyhow::anyhow!(
-            "`{key}` is {path}, but only a shell replaces {first}: write the whole path"
+            "`{key}` is {path}, but only a shell expands {first}: write the whole path"
         ));
     }
     Ok(())

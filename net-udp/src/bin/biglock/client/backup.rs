@@ -19,15 +19,16 @@ use crate::value_parsers;
 
 /// Write a backup of the running cluster to a file, for `biglock restore`.
 ///
-/// It contains every write that was acknowledged before the command began. A node takes a snapshot
-/// and sends it, while the cluster continues. The file appears when it is complete, and only its
-/// owner can read it. --timeout-ms limits each step, and not the whole backup.
+/// The backup contains every write that was acknowledged before this command began. One node takes
+/// a snapshot and sends it, while the cluster keeps serving. The file appears only when it is
+/// complete, and only its owner can read it. --timeout-ms applies to each step, not to the whole
+/// backup.
 #[derive(Debug, clap::Args)]
 pub struct Backup {
     /// The file to create; it must not exist. `-` sends the backup to standard output, and the
     /// result to standard error
     file: PathBuf,
-    /// Give up if a node needs longer to take the snapshot, in milliseconds
+    /// How long to wait for a node to take the snapshot, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 3_600_000)]
     #[arg(value_parser = value_parsers::millis)]
     snapshot_timeout_ms: u64,
@@ -141,6 +142,9 @@ fn check_target(file: &Path) -> anyhow::Result<()> {
         "{name} exists already: choose another name, or - for standard output"
     );
     let has_folder = path::absolute(file)?.parent().is_some_and(Path::is_dir);
-    ensure!(has_folder, "the folder of {name} is missing: create it");
+    ensure!(
+        has_folder,
+        "the parent directory of {name} is missing: create it"
+    );
     Ok(())
 }

@@ -21,7 +21,7 @@ use crate::value_parsers::{self, Server, Servers};
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Cluster")]
 pub struct Cluster {
-    /// Addresses of cluster nodes, with or without their numbers; at least one of them must be
+    /// Addresses of cluster nodes, with or without their node IDs; at least one of them must be
     /// running, e.g. `1=127.0.0.1:7001,2=node-2.example:7002` or `store.example:7001`
     #[arg(long, value_name = "[ID=]ADDR", global = true)]
     servers: Vec<Servers>,
@@ -31,14 +31,13 @@ pub struct Cluster {
     /// Give up after this time, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = value_parsers::millis, global = true)]
     pub timeout_ms: u64,
-    /// The longest datagram to send, in bytes; longer commands are sent in fragments
+    /// The largest datagram to send, in bytes; larger commands are sent in fragments
     #[arg(long, value_name = "BYTES", default_value_t = 1200, global = true)]
     max_datagram: usize,
-    /// Whether to pass many datagrams in one system call, as for `biglock node --offload`
-    /// [default: true]
+    /// Whether to batch datagrams with GSO and GRO, as for `biglock node --offload` [default: true]
     #[arg(long, value_name = "BOOL", global = true)]
     offload: Option<bool>,
-    /// The file with the keys of the cluster, as for `biglock node --key-file`
+    /// The cluster's key file, as for `biglock node --key-file`
     #[arg(long, value_name = "FILE", global = true)]
     key_file: Option<PathBuf>,
     /// The result of reading that file.

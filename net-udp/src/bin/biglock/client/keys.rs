@@ -95,8 +95,8 @@ fn explain<T>(
             may_have_run,
         } => {
             let error = anyhow!(
-                "{counted} {size} bytes, but at most {limit} are accepted: shorten them; \
-                 the limit is 16 MiB if every node runs and has the latest release"
+                "{counted} {size} bytes, but at most {limit} are accepted: shorten them; the limit \
+                 is 16 MiB if every node is up and runs the latest release"
             );
             if may_have_run {
                 with_effect(
@@ -162,7 +162,7 @@ fn read_value(file: &Path) -> anyhow::Result<Vec<u8>> {
     input.take(limit as u64 + 1).read_to_end(&mut value)?;
     ensure!(
         value.len() <= limit,
-        "it is longer than {LIMIT_MIB} MiB: divide it among several keys"
+        "it is longer than {LIMIT_MIB} MiB: split it across several keys"
     );
     Ok(value)
 }

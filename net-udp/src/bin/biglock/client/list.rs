@@ -14,10 +14,10 @@ use crate::{dashes, shell};
 /// The number of keys in one request.
 const PAGE: usize = 1000;
 
-/// Print the keys that begin with a prefix, one per line, in the order of their bytes.
+/// Print the keys that begin with a prefix, one per line, in byte order.
 #[derive(Debug, clap::Args)]
 pub struct List {
-    /// The beginning of the keys [default: all keys]
+    /// The prefix [default: all keys]
     prefix: Option<String>,
     /// Print only the keys after this one, e.g. after the last one of the previous page
     #[arg(

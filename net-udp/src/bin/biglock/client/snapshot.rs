@@ -14,10 +14,10 @@ use super::output::{note, print_json};
 use crate::errors::{self, TooLate};
 use crate::value_parsers::{self, Server};
 
-/// Take a snapshot of a node's state now, so that it can discard older log entries.
+/// Take a snapshot of a node's state now, so that it can compact its log.
 #[derive(Debug, clap::Args)]
 pub struct Snapshot {
-    /// The node's number [default: every node in --servers]
+    /// The node ID [default: every node in --servers]
     #[arg(value_parser = value_parsers::node_id)]
     id: Option<u64>,
     #[command(flatten)]

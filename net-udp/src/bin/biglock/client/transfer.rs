@@ -14,14 +14,14 @@ use super::output::{or_force, print_json};
 use crate::errors::report_success;
 use crate::value_parsers;
 
-/// Transfer the leadership to another node.
+/// Transfer leadership to another node.
 #[derive(Debug, clap::Args)]
 pub struct Transfer {
-    /// The number of the node that becomes the leader
+    /// The node ID of the new leader
     #[arg(value_parser = value_parsers::node_id)]
     id: u64,
-    /// Try it even if the node does not respond or lacks many entries. Writes stop meanwhile, for
-    /// up to an election timeout
+    /// Try even if the node does not respond or lags far behind. Writes are blocked during the
+    /// attempt, for up to an election timeout
     #[arg(long)]
     force: bool,
     #[command(flatten)]

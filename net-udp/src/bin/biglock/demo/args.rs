@@ -8,7 +8,7 @@ use crate::election_options::ElectionOptions;
 
 /// Show how a cluster elects new leaders while the old ones are killed, without losing a write.
 ///
-/// The demo starts each node as a process on loopback, with its data in a temporary folder. In
+/// The demo starts each node as a process on loopback, with its data in a temporary directory. In
 /// every round it kills the leader with SIGKILL, measures the time until a majority of the nodes
 /// knows a new leader, and restarts the killed node with its old data.
 ///
@@ -20,8 +20,9 @@ use crate::election_options::ElectionOptions;
 /// With `--kill any`, every round kills random nodes instead, up to all of them at once, restarts
 /// them after a random time, and waits until all nodes follow one leader. All checks are the same.
 ///
-/// Ctrl-C stops all processes and removes the temporary folder. After a SIGKILL, the nodes do this
-/// themselves. On Ctrl-\, every node prints what its threads wait for.
+/// Ctrl-C stops all processes and removes the temporary directory. If the demo itself gets SIGKILL,
+/// the nodes exit and clean up on their own. On Ctrl-\, every node prints what its threads are
+/// waiting for.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The number of nodes: 3 to 9
@@ -36,12 +37,12 @@ pub struct Args {
     /// The number of clients that write during the rounds: 0 to 64
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(0..=64))]
     pub clients: u64,
-    /// The seed of the election timeouts, of the moments of the kills and of the nodes that `--kill
-    /// any` selects. Repeats the random choices of an earlier run, but not its exact timing
-    /// [default: random]
+    /// The random seed for the election timeouts, the timing of the kills and the nodes that
+    /// `--kill any` selects. It reproduces an earlier run's random choices, but not its exact
+    /// timing [default: random]
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
-    /// The shortest pause between two rounds, in milliseconds
+    /// The minimum pause between two rounds, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 500)]
     pub pause_ms: u64,
     /// Write the failover times, their statistics and the results of the checks to this file, as

@@ -68,7 +68,7 @@ impl Screen {
         ))?;
         if args.clients > 0 {
             screen.line(&format!(
-                "Meanwhile {} clients write; at the end they look for all that was acknowledged.",
+                "Meanwhile {} clients write; at the end they verify every acknowledged write.",
                 args.clients
             ))?;
         }

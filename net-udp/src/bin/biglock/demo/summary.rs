@@ -245,7 +245,7 @@ impl Summary {
                 many(found.clients as u64, "client")
             ));
             verdict.push(format!(
-                "  ✓ {} meanwhile saw all that had been written; {} had no answer in time",
+                "  ✓ {} during the rounds saw all earlier writes; {} had no answer in time",
                 many(found.reads, "read"),
                 many(found.unanswered, "request")
             ));

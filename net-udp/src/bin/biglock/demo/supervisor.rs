@@ -141,7 +141,7 @@ impl<'a> Supervisor<'a> {
             return Ok(());
         };
         // The final result contains the number of writes. Some are still being acknowledged.
-        let text = "look for all the writes that were acknowledged";
+        let text = "verify every acknowledged write";
         self.screen.note(now(), "clients", text)?;
         let result = load.finish()?;
         loop {
@@ -165,7 +165,7 @@ impl<'a> Supervisor<'a> {
         loop {
             let folder = self.cluster.folder().display();
             self.screen
-                .note(now(), "demo", &format!("stores in {folder}"))?;
+                .note(now(), "demo", &format!("keeps its data in {folder}"))?;
             for id in 1..=self.args.nodes {
                 self.start(id, "started")?;
             }

@@ -45,7 +45,7 @@ pub fn check(settings: &Settings, is_first_start: bool) -> anyhow::Result<Vec<St
     if let Some(file) = settings.key_file.as_deref().filter(|file| is_shared(file)) {
         let file = file.display();
         doubts.push(format!(
-            "other users of this machine may read the keys in {file}: type chmod 600 {file}"
+            "other users of this machine may read the keys in {file}: run chmod 600 {file}"
         ));
     }
     let is_durable = matches!(settings.storage, StorageKind::Folder(_));
@@ -67,8 +67,8 @@ pub fn check(settings: &Settings, is_first_start: bool) -> anyhow::Result<Vec<St
     }
     if config.election_timeout_max >= LONG_TIMEOUT {
         doubts.push(format!(
-            "after a failure of the leader, the cluster may wait for {:?} before it elects another \
-             one: election timeouts are in milliseconds",
+            "after a leader failure, the cluster may wait for {:?} before it elects another one: \
+             election timeouts are in milliseconds",
             config.election_timeout_max
         ));
     }
@@ -83,8 +83,8 @@ pub fn check(settings: &Settings, is_first_start: bool) -> anyhow::Result<Vec<St
     ensure!(
         !settings.is_alone(),
         "`peers` lists only {id}, at {entry}, {where_it_is}: if another node has this address, \
-         correct its number and list all other nodes; if there is no other node, write \
-         --peers {}={listen}",
+         correct its node ID and list all other nodes; if there is no other node, write --peers \
+         {}={listen}",
         id.0
     );
     let unless = match entry.ip() {

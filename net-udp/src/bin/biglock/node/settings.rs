@@ -109,7 +109,7 @@ impl NodeOptions {
     pub fn resolve(self, elections: ElectionOptions) -> anyhow::Result<Settings> {
         let id = self
             .id
-            .context("`id` is missing: give this node a number, e.g. --id 1")?;
+            .context("`id` is missing: give this node an ID, e.g. --id 1")?;
         let listen = self.listen.context(
             "`listen` is missing: give the address to listen on, e.g. --listen 127.0.0.1:7001",
         )?;
@@ -132,11 +132,11 @@ impl NodeOptions {
             (None, true) => StorageKind::Memory,
             (Some(_), true) => bail!("`data` and `memory` exclude each other: remove one of them"),
             (None, false) => bail!(
-                "`data` is missing: name a folder for durable data, e.g. --data ./node-{id} \
-                 (or --memory, for tests only)"
+                "`data` is missing: specify a data directory, e.g. --data ./node-{id} (or \
+                 --memory, for tests only)"
             ),
         };
-        ensure!(id != 0, "`id` is 0: node numbers start at 1");
+        ensure!(id != 0, "`id` is 0: node IDs start at 1");
         let lists = self.peers.unwrap_or_default().into_iter();
         let named: Vec<Peer> = lists.flat_map(|Peers(list)| list).collect();
         // A node that is started without peers by mistake would form a cluster of its own, and

@@ -46,7 +46,7 @@ impl Source {
         names.retain(|name| name != IDENTITY && new_folder::has_data(folder, name));
         ensure!(
             !names.is_empty(),
-            "{} is empty: name the data folder of a node",
+            "{} is empty: specify a node's data directory",
             folder.display()
         );
         let open = |name: &Path| {

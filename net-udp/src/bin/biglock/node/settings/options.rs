@@ -8,9 +8,10 @@ use crate::value_parsers::{self, Peers};
 
 /// Run one node of a replicated key-value store.
 ///
-/// A node needs a number, an address, a data folder and the other nodes, e.g. `--id 1 --listen
-/// 127.0.0.1:7001 --data ./node-1 --peers 2=127.0.0.1:7002,3=127.0.0.1:7003`. Access the store with
-/// `biglock put`, `biglock get` and the other commands.
+/// A node needs an ID, an address, a data directory and a list of peers, e.g. `--id 1 --listen
+/// 127.0.0.1:7001 --data ./node-1 --peers
+/// 2=127.0.0.1:7002,3=127.0.0.1:7003`. Access the store with `biglock put`, `biglock get` and the
+/// other commands.
 ///
 /// The node runs until SIGINT (Ctrl-C) or SIGTERM, and then exits with status 0. If it stops by
 /// itself, because its disk failed or an invariant was violated, it prints the reason and exits
@@ -28,13 +29,14 @@ pub struct Args {
     /// flag, the node prints one line to standard error when it is ready
     #[arg(long)]
     pub events: bool,
-    /// Append the state after each critical section to this file, as JSON lines, for `cargo verify
-    /// trace`. Set the flag on every node and at every start: the check can only assume what no
-    /// file records. It costs a copy of a few numbers and a few hundred bytes of disk per critical
-    /// section
+    /// Append the state after each critical section to this file, as JSON lines, for
+    /// `cargo verify trace`. Set the flag on every node and at every start, because the check
+    /// cannot verify what was not recorded. Each critical section then copies a few numbers and
+    /// adds a few hundred bytes to the file
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,
-    /// Stop when standard input ends. For a supervisor that holds the other end of the pipe
+    /// Exit when standard input is closed, so that the node does not outlive a supervisor that
+    /// holds the other end of the pipe
     #[arg(long)]
     pub exit_with_stdin: bool,
     /// A folder to delete, with all its contents, once standard input has ended: the supervisor
@@ -53,7 +55,7 @@ pub struct Args {
 /// The settings that both the flags and the file can contain.
 #[derive(Debug, Default, clap::Args)]
 pub struct NodeOptions {
-    /// This node's number, from 1
+    /// This node's ID, 1 or higher
     #[arg(long, value_name = "N", value_parser = value_parsers::node_id)]
     pub id: Option<u64>,
     /// The cluster number, the same on every node. It keeps clusters on one network apart [default:
@@ -63,37 +65,38 @@ pub struct NodeOptions {
     /// The address to listen on, e.g. 127.0.0.1:7001
     #[arg(long, value_name = "ADDR", value_parser = value_parsers::ip_address)]
     pub listen: Option<SocketAddr>,
-    /// The other nodes, e.g. `2=127.0.0.1:7002,3=node-3.example:7003`: at every start either the
-    /// members that the cluster began with, or the current members. The list may contain this node.
-    /// For a cluster of one node, list only that node. Host names are resolved again every 10 s
+    /// The other nodes, e.g. `2=127.0.0.1:7002,3=node-3.example:7003`. At every start, list either
+    /// the cluster's initial members or its current members. The list may include this node. For a
+    /// single-node cluster, list only this node. Host names are resolved again every 10 s
     #[arg(long, value_name = "ID=ADDR")]
     pub peers: Option<Vec<Peers>>,
     /// Wait until `biglock members add` adds this node to a running cluster. List the nodes of that
     /// cluster in `--peers`
     #[arg(long)]
     pub join: bool,
-    /// The longest datagram to send, in bytes, up to 65507. Longer messages are sent in
-    /// fragments [default: 1200, which no network fragments]
+    /// The largest datagram to send, in bytes, up to 65507. Larger messages are sent in fragments
+    /// [default: 1200, which avoids IP fragmentation]
     #[arg(long, value_name = "BYTES")]
     pub max_datagram: Option<usize>,
-    /// Whether to pass many datagrams in one system call, on Linux. If such batches are lost, the
-    /// node sends single datagrams by itself; false saves its new attempts [default: true]
+    /// Whether to batch datagrams with GSO and GRO on Linux. If batches are lost, the node falls
+    /// back to single datagrams and tries again later; false avoids those attempts [default: true]
     #[arg(long, value_name = "BOOL")]
     pub offload: Option<bool>,
-    /// The TCP port by which other machines find out at once that this process has ended. It
-    /// carries no data. Set it to pass a firewall [default: any free port]
+    /// The TCP port that other nodes probe to detect quickly that this process has exited. It
+    /// carries no data. Set a fixed port to allow it in a firewall [default: any free port]
     #[arg(long, value_name = "PORT")]
     pub probe_port: Option<u16>,
-    /// Whether the node checks if its leader's process has ended, and opens that TCP port. Without
-    /// it, a crash of the leader costs an election timeout [default: true]
+    /// Whether to run the failure detector, which checks if the leader's process has exited, and to
+    /// open the probe port. Without it, detecting a leader crash takes an election timeout
+    /// [default: true]
     #[arg(long, value_name = "BOOL")]
     pub check_processes: Option<bool>,
-    /// A file with the shared keys of the cluster, one per line, e.g. made by `openssl rand -hex
-    /// 32`. The node then accepts only datagrams that were signed with one of them. The first key
-    /// signs. The file has at most 1 MiB. It is read again every 10 s, unless it is a pipe
+    /// A file with the cluster's shared keys, one per line, e.g. from `openssl rand -hex 32`. The
+    /// node signs datagrams with the first key, and accepts only datagrams signed with one of the
+    /// keys. The file is limited to 1 MiB, and is reloaded every 10 s unless it is a pipe
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// The folder for durable data: term, vote, log and snapshots
+    /// The data directory, which holds the term, vote, log and snapshots
     #[arg(long, value_name = "DIR", conflicts_with = "memory")]
     pub data: Option<PathBuf>,
     /// Keep all data in memory. For tests only: a node that loses its vote may vote twice in one

@@ -85,7 +85,7 @@ fn remedy(text: &str, error: &Error) -> String {
         _ => return String::new(),
     };
     let code = found.map_or(0, u32::from);
-    format!("\n(the character U+{code:04X} stands there: write {instead} instead)")
+    format!("\n(the character U+{code:04X} is at that position: write {instead} instead)")
 }
 
 fn options(mut keys: Keys<'_>) -> anyhow::Result<(NodeOptions, ElectionOptions)> {
