@@ -25,17 +25,17 @@ const CLIENT_WAITS: Duration = Duration::from_millis(20);
 const INTRODUCTION: &str = "\
 # One election, message by message
 
-Three nodes start without a leader. They elect one, and it replicates the first command. The
-protocol runs in virtual time with the default settings and fixed seeds. Every message needs 5 ms,
-and the disk needs no time. A node writes its changes to disk before it sends messages that rely
-on them.
+Three nodes start without a leader, elect one, and replicate their first command. The protocol runs
+in virtual time with the default settings and fixed seeds. Every message takes 5 ms, and disk writes
+are instant. A node persists its changes before sending any message that depends on them.
 
-Section numbers refer to the [extended Raft paper](https://raft.github.io/raft.pdf). Not shown are
-the fields that serve reads and leases.
+Section numbers refer to the [extended Raft paper](https://raft.github.io/raft.pdf). Message fields
+used only for reads and leases are omitted.
 
 `core/tests/paper/transcript.rs` generates this page and fails if the protocol behaves differently.
 
-The picture is an overview. It omits the replies of node 2, which arrive after each decision.
+The diagram gives an overview. It omits node 2's replies, which arrive after a majority has already
+been reached.
 
 ```mermaid
 sequenceDiagram
@@ -63,26 +63,25 @@ sequenceDiagram
 const PRE_VOTE: &str = "\
 ## Pre-vote
 
-All nodes are followers. The node with the shortest election timeout acts first (5.2). It asks
-whether the others would vote for it, before it increases its term. (This step is not in the paper.
-It is from section 9.6 of Ongaro's dissertation, and keeps a disconnected node from disturbing the
-others.)
+All nodes start as followers, and the one whose election timeout fires first campaigns (5.2). Before
+incrementing its term, it asks whether the others would vote for it. This pre-vote comes from
+section 9.6 of Ongaro's dissertation, and keeps a partitioned node from disrupting the cluster.
 ";
 
 const ELECTION: &str = "\
 ## Election
 
-A majority of three nodes is two. The node has its own pre-vote and one more, so it starts a new
-term, votes for itself and asks for votes (5.2). A voter grants at most one vote per term, and only
-if the candidate's log is at least as up to date as its own (5.4.1).
+Node 3 now has two of three pre-votes, including its own, so it starts a new term, votes for itself
+and requests votes (5.2). A voter grants at most one vote per term, and only if the candidate's log
+is at least as up to date as its own (5.4.1).
 ";
 
 const LEADER: &str = "\
 ## The leader commits an entry of its term
 
-With two votes the candidate is the leader. It appends an entry without a command and sends it in
-its first AppendEntries (section 8). When a majority has stored the entry, it is committed (5.3,
-5.4.2). The followers learn the new commit index from the next AppendEntries.
+With two votes, node 3 becomes the leader. It appends a no-op entry and sends it in its first
+AppendEntries (section 8). The entry is committed once a majority has stored it (5.3, 5.4.2). The
+followers learn the new commit index from the next AppendEntries.
 ";
 
 const COMMAND: &str = "\
@@ -95,9 +94,10 @@ The leader answers the client when it has committed and applied the command.
 const THREADS: &str = r#"
 ## Threads and locks
 
-In a running node, each step is a critical section under the node's one lock; the table quotes the
-names that diagrams show. A *receiver* is a thread of the transport that passes a message to the
-node. Every thread sends and writes between its sections, without the lock.
+In a real node, each step above is a critical section under the node's single lock. Threads send
+messages and write to disk only between critical sections. The table shows which thread runs each
+step, and the name that the critical section has in traces. A *receiver* is a transport thread that
+passes incoming messages to the node.
 
 | thread | section | step |
 |---|---|---|
@@ -109,12 +109,15 @@ node. Every thread sends and writes between its sections, without the lock.
 | receiver | "handle a message" | counts a vote; the deciding one wakes the election thread |
 | election | "count the votes" | checks the ballot again, becomes the leader, and queues the first entry |
 
-The leader thread sends the later heartbeats. Here the vote requests wait for the write, because the
-log is empty; in later elections they [usually leave before it](design.md#elections).
+From then on, the leader thread sends the heartbeats.
 
-Anything can happen between two sections. A later term makes the ballot void. A voter that crashes
-has either stored its vote or not sent it. A repeated vote counts once, and a vote of another term
-not at all. The models `votes-*`, `campaign-*` and `durable-*` run these cases in every order.
+In this first election the log is empty, so the candidate persists its own vote before it requests
+votes. In later elections it [usually does both in parallel](design.md#elections).
+
+Anything can happen between two critical sections. If the node sees a higher term, its campaign is
+abandoned. If a voter crashes, it has either persisted its vote or not yet sent it. A duplicate vote
+counts once, and a vote from another term is ignored. The loom models `votes-*`, `campaign-*` and
+`durable-*` check these cases in every interleaving.
 "#;
 
 /// The state of a node that the transcript shows.
