@@ -11,6 +11,7 @@ mod cluster;
 mod dashes;
 mod demo;
 mod files;
+mod full_backlog;
 mod host_names;
 mod identity;
 mod lost_leader;

@@ -80,10 +80,22 @@ impl Raft {
             return Err(ProposalRefused::TooLarge { size, limit });
         }
         let size_as_entry = Entry::OVERHEAD + payload.size();
-        if self.unapplied + size_as_entry > self.settings.max_unapplied && self.unapplied > 0 {
+        let is_full = self.unapplied + size_as_entry > self.settings.max_unapplied;
+        if is_full && self.unapplied > 0 && !self.may_end_outage(payload) {
             return Err(ProposalRefused::Busy);
         }
         Ok(())
+    }
+
+    /// Whether this entry removes, demotes or moves a member. The backlog may be unable to drain
+    /// without such a change, so backpressure does not apply to it. An addition or a promotion is
+    /// not exempt: if it could not commit, it would block the removal as a pending change.
+    fn may_end_outage(&self, payload: &Payload) -> bool {
+        let Payload::Members(new) = payload else {
+            return false;
+        };
+        let old = self.members();
+        new.ids().all(|id| old.contains(id)) && new.voters().all(|id| old.votes(id))
     }
 
     /// The maximum length of a command now, in bytes.
