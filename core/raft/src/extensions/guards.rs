@@ -16,7 +16,8 @@ use crate::{
 /// The maximum number of entries that the target of a transfer may lack.
 const MAX_TARGET_LAG: u64 = 10_000;
 
-/// The maximum number of entries that a learner may lack when it becomes a voter.
+/// The maximum number of entries that a learner may lack when it becomes a voter, not counting
+/// those in flight.
 const MAX_LEARNER_LAG: u64 = 1000;
 
 impl Raft {
@@ -95,7 +96,7 @@ impl Raft {
         if let Change::Promote(id) = *change {
             self.check_learner_fits(leading, id, at.now)?;
             let is_stalled = self.is_live(id, at.now) && !self.keeps_up(id, at.now);
-            if is_stalled || !self.has_caught_up(leading, id) {
+            if is_stalled || !self.has_caught_up(leading, id, Some(at.now)) {
                 let has = self.follower(id).map_or(0, |follower| follower.matched);
                 let entries = self.log.last().index - has;
                 return Err(ChangeRefused::CatchingUp { entries });
@@ -115,7 +116,7 @@ impl Raft {
         id: NodeId,
         now: Time,
     ) -> Result<(), ChangeRefused> {
-        let is_ready = self.is_live(id, now) && self.has_caught_up(leading, id);
+        let is_ready = self.is_live(id, now) && self.has_caught_up(leading, id, Some(now));
         match self.current_mismatch(id, now) {
             Some(mismatch) if !is_ready && !self.replies(id, now) => {
                 let why = format!(
@@ -129,13 +130,28 @@ impl Raft {
         }
     }
 
-    /// Whether a learner lacks so few entries that it may become a voter.
-    fn has_caught_up(&self, leading: &LeaderState, learner: NodeId) -> bool {
-        let has = leading.followers.get(&learner).map_or(0, |f| f.matched);
+    /// Whether a learner lacks so few entries that it may become a voter. If `now` is given, the
+    /// entries that are in flight at that time do not count.
+    fn has_caught_up(&self, leading: &LeaderState, learner: NodeId, now: Option<Time>) -> bool {
+        let Some(progress) = leading.followers.get(&learner) else {
+            return false;
+        };
+        let first_excess = progress.matched + MAX_LEARNER_LAG + 1;
+        let is_close = first_excess > self.log.last().index
+            || now.is_some_and(|now| self.is_in_flight(leading, progress, first_excess, now));
         // An entry of the current term shows that the learner is reachable now.
-        let has_caught_up =
-            has >= leading.noop_index && self.log.last().index - has <= MAX_LEARNER_LAG;
+        let has_caught_up = progress.matched >= leading.noop_index && is_close;
         has_caught_up && self.is_registered(learner)
+    }
+
+    /// Whether the entry at `index` is younger than the follower's latest round-trip time, so that
+    /// its acknowledgement cannot be expected yet. A follower answers heartbeats without waiting
+    /// for its disk, so a hung disk does not increase that time.
+    fn is_in_flight(&self, leading: &LeaderState, to: &Progress, index: u64, now: Time) -> bool {
+        let has_replied = to.beat.round > 0;
+        let round_trip = to.heard.since(to.beat.sent_at());
+        let entry = self.log.get(index).filter(|_| has_replied);
+        entry.is_some_and(|entry| leading.log_time_at(now) < entry.time + round_trip)
     }
 
     /// The learners of this leader, and whether each has caught up and may be promoted.
@@ -145,7 +161,11 @@ impl Raft {
             return BTreeMap::new();
         };
         let writes = |id| self.is_live(id, leading.now) && self.keeps_up(id, leading.now);
-        let is_ready = |id| writes(id) && self.has_caught_up(leading, id);
+        // Entries in flight are excused only at the moment of a reply. Otherwise a burst of new
+        // commands would end a caller's wait, and be overdue when the caller tries the promotion.
+        let heard = |id| self.follower(id).map(|learner| learner.heard);
+        let just_heard = |id| heard(id).filter(|&heard| heard == leading.now);
+        let is_ready = |id| writes(id) && self.has_caught_up(leading, id, just_heard(id));
         let learners = self.members().learners();
         learners.map(|id| (id, is_ready(id))).collect()
     }
