@@ -4,6 +4,10 @@
 //! message is its length in four bytes, and then its encoded value. A length of zero asks the
 //! receiver for one byte, which confirms that the connection works. The peers are fixed at the
 //! start. Connections are not authenticated, so use it only in a trusted network.
+//!
+//! A node also replies to nodes that it does not know as members, so this transport sends to every
+//! peer, regardless of the membership. Before you add a member, add it to the peers of every node,
+//! including those that are down.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -23,6 +23,14 @@ use crate::{Outside, ThreadActivity};
 /// turns a message into bytes. Only `start`, `send`, `max_payload` and `stop` are required.
 /// [`check_transport`](crate::contract::check_transport) tests an implementation.
 ///
+/// # Replies to non-members
+///
+/// A node also replies to nodes that are not members, as far as it knows: to a leader that is
+/// removing itself, or to one that joined while this node was down. If the transport drops those
+/// replies, a returning voter never catches up. So keep the addresses of former members, and reply
+/// to an unknown node at the address that its message came from. Alternatively, configure every
+/// node with the address of a new member before you add it.
+///
 /// # Example
 ///
 /// A transport that encodes and decodes each message, and lets a [`LocalNetwork`] carry it:
@@ -104,6 +112,9 @@ pub trait Transport: Send + Sync {
     /// [`Change::AddLearner`](crate::raft::Change::AddLearner) and
     /// [`Node::move_member`](crate::Node::move_member). They are empty for the members with which
     /// the cluster started, until they move.
+    ///
+    /// Do not forget other addresses: the node also
+    /// [replies to non-members](Transport#replies-to-non-members).
     fn members_changed(&self, _: &Outside, _members: &Members) {}
 
     /// Checks an address before it is written to the log, where it stays: that of a new member, or
