@@ -66,8 +66,8 @@ pub struct StepContext {
     pub random: u64,
 }
 
-/// A value that follows from other fields, or only waits to be freed. It is neither compared nor
-/// hashed, so the equality of states does not depend on it.
+/// A value that follows from other fields, is only reported, or only waits to be freed. It is
+/// neither compared nor hashed, so the equality of states does not depend on it.
 #[derive(Clone, Default)]
 pub(crate) struct Transient<T>(pub(crate) T);
 

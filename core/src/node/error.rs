@@ -161,8 +161,12 @@ pub enum Undecided {
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// No leader answered for several election timeouts.
-    #[error("no leader answered for several election timeouts")]
+    /// No leader confirmed the read for several election timeouts. Or a leader did, but this node
+    /// did not catch up with it in time, for example because it is still joining or its disk hangs.
+    #[error(
+        "the read timed out: either no leader confirmed it, or this node has not caught up with \
+         the leader; check the status of this node"
+    )]
     NoLeader,
     /// Too many reads are waiting.
     #[error("the node is busy: too many reads are waiting")]
@@ -193,7 +197,8 @@ pub enum ConfirmError {
         leader: Option<NodeId>,
     },
     /// The leadership ended during the call, or no majority replied for several election timeouts.
-    #[error("the leadership of this node has ended, or a majority does not reply")]
+    /// With a state machine on disk, a hung write on this node can also cause it.
+    #[error("the leadership of this node has ended, a majority does not reply, or a disk hangs")]
     Unconfirmed,
     /// Too many reads and confirmations are waiting.
     #[error("the node is busy: too many reads are waiting")]

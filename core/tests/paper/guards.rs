@@ -42,7 +42,7 @@ fn a_voter_that_the_majority_needs_is_not_removed() {
     assert_eq!(
         refused.to_string(),
         "2 of the 2 remaining voters must reply, but node 3 did not: start the missing ones first, \
-         or force the change"
+         or force the change at the risk of stopping the cluster"
     );
     for change in [two, Change::Demote(NodeId(1))] {
         assert_eq!(check(&cluster, &change, asked), Err(refused.clone()));

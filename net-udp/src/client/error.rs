@@ -182,9 +182,10 @@ fn numbers(nodes: &BTreeSet<NodeId>) -> String {
 pub enum LastResponse {
     /// No response at all. A node without a leader also holds a read back for a while.
     Nothing,
-    /// This node is not the leader, and does not know the leader.
+    /// This node is not the leader, and does not know the leader. For a read, it may instead be too
+    /// far behind its leader.
     NoLeader(NodeId),
-    /// This node named a leader that did not respond.
+    /// This node named a leader that did not respond, or could not complete the request.
     SilentLeader {
         /// The node that responded.
         from: NodeId,
@@ -220,12 +221,14 @@ impl fmt::Display for LastResponse {
             ),
             LastResponse::NoLeader(id) => write!(
                 f,
-                "{id} knows no leader; check that a majority of the nodes runs"
+                "{id} knows no leader, or has not caught up with it; check that a majority of the \
+                 nodes runs, and the status of {id}"
             ),
             LastResponse::SilentLeader { from, leader } => write!(
                 f,
-                "{from} names {leader} as the leader, which does not respond; \
-                 check that {leader} runs and can be reached"
+                "{from} names {leader} as the leader, which does not respond or could not \
+                 complete the request; check that {leader} can be reached, and that a majority of \
+                 the nodes runs"
             ),
             LastResponse::NotSent => {
                 f.write_str("earlier requests have used up the time, so this one was not sent")

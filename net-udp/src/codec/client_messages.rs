@@ -149,8 +149,9 @@ pub enum Refused {
     Change(#[from] BadChange),
     /// The learner cannot become a voter before it has caught up.
     #[error(
-        "the learner is {entries} entries behind: wait until it has caught up, or force the \
-         promotion"
+        "the learner is not ready, and lacks {entries} entries: check that it is running, \
+         reachable and able to write, and retry; or force the promotion at the risk of stopping \
+         the cluster"
     )]
     CatchingUp {
         /// The number of missing entries.
@@ -164,7 +165,10 @@ pub enum Refused {
     NoReads,
     /// The learner is not responding, so promoting it could make the cluster unavailable. Clients
     /// of release 0.1.0 get no reply instead.
-    #[error("the learner does not reply: start it, check the network, or force the promotion")]
+    #[error(
+        "the learner does not reply: start it, check the network, or force the promotion at the \
+         risk of stopping the cluster"
+    )]
     Silent,
     /// The new member's address is invalid, or the learner at that address refuses this cluster.
     /// Clients of release 0.1.0 get no reply instead. In the reply to a read, this variant reports

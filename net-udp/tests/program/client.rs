@@ -225,7 +225,7 @@ fn a_voter_that_the_quorum_needs_is_not_removed() {
         removed.failed_with(&[
             &format!("cannot remove node {needed}"),
             "2 of the 2 remaining voters must reply, but node 3 did not",
-            "or force the change (--force)",
+            "or force the change at the risk of stopping the cluster (--force)",
         ]);
     }
     cluster.expect(&["put", "a", "2"], "");

@@ -346,6 +346,17 @@ impl Raft {
         known.map_or(!self.knows_registry(), |known| known != own)
     }
 
+    /// Whether the latest registration of this node's ID in the log is for another data directory,
+    /// and so for an earlier member with that ID.
+    pub(super) fn log_names_predecessor(&self) -> bool {
+        let payloads = self.log.iter().map(|(_, entry)| &entry.payload);
+        let registered = payloads.filter_map(|payload| match payload {
+            Payload::Registry(registry) => registry.folder(self.id()),
+            _ => None,
+        });
+        differ(registered.last(), self.folder())
+    }
+
     /// Derives the registries again from the entries from `first` on, which are new or gone.
     pub(super) fn track_registry(&mut self, first: u64) {
         let identities = &mut self.ext.identities;

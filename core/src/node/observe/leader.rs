@@ -42,7 +42,7 @@ pub enum NoLeader {
         why: String,
     },
     /// The node was removed from the cluster: its log shows the removal, or the voters refused
-    /// their votes for this reason.
+    /// their votes for this reason. [Not every removal is reported](Raft::is_removed).
     Removed,
     /// These members reject this node's data directory, or this node rejects theirs.
     Mismatched(BTreeMap<NodeId, Mismatch>),

@@ -32,11 +32,17 @@ pub enum TransferRefused {
     #[error("another transfer is under way")]
     Pending,
     /// The target has not replied for the maximum election timeout.
-    #[error("{0} does not reply: start it, check the network, or force the transfer")]
+    #[error(
+        "{0} does not reply: start it, check the network, or force the transfer at the risk of \
+         interrupting writes"
+    )]
     Silent(NodeId),
     /// The target is too far behind to catch up within an election timeout, or has still not
     /// written an entry that is more than an election timeout old.
-    #[error("{to} lacks {entries} entries: wait until it has caught up, or force the transfer")]
+    #[error(
+        "{to} lacks {entries} entries: wait until it has caught up, or force the transfer at the \
+         risk of interrupting writes"
+    )]
     Behind {
         /// The target.
         to: NodeId,

@@ -3,17 +3,59 @@
 //! A leader sends a removed node one last message. If the node is down at that time, it campaigns
 //! after its next start. The voters answer that it was removed, and it stops campaigning. This is
 //! only a hint, which may be old or forged: the node asks again after a long pause, and any message
-//! from a leader of its cluster ends the pause.
+//! from a leader of its cluster ends the pause. A learner never campaigns, so it is never told if
+//! it misses that last message.
+//!
+//! A committed configuration without this node does not prove a removal. A joining node replays the
+//! configurations from before its addition, which may even remove an earlier member with its ID.
+//! So such a configuration counts only once the node has caught up with the first leader it heard.
 
-use crate::{Body, NodeId, Raft, Refusal, StepContext, VoteResult};
+use crate::{Body, NodeId, Position, Raft, Refusal, StepContext, VoteResult};
 
 /// A removed node asks again after this many of the longest election timeouts.
 const LONG_PAUSE: u32 = 100;
 
+/// Tells this node's removal apart from the configurations that precede its addition.
+#[derive(Clone, Default)]
+pub(super) struct JoinProgress {
+    /// How far the leader's log reached, according to the first AppendEntries since the start. A
+    /// leader replicates only to nodes that were added, so the addition is not after this position.
+    target: Option<Position>,
+    /// Whether there is other evidence that this node was added. It counts until there is a target.
+    was_added: bool,
+}
+
 impl Raft {
     /// Whether this node was removed from its cluster, according to its log or to the voters.
+    ///
+    /// A removal can go unreported: on a learner that missed it, and on a node that joined, and
+    /// restarted after compacting its own removal into a snapshot.
     pub fn is_removed(&self) -> bool {
-        self.membership.reported_removed || self.removed_since(self.id()).is_some()
+        self.membership.reported_removed
+            || (self.removed_since(self.id()).is_some() && self.is_past_addition())
+    }
+
+    /// Whether the log is known to reach the point at which this node became a member.
+    fn is_past_addition(&self) -> bool {
+        let join = &self.membership.join.0;
+        match join.target {
+            Some(target) => self.log.last() >= target,
+            None => join.was_added || !self.settings.members.is_empty(),
+        }
+    }
+
+    /// Records that the log of the current leader reaches at least to `index`.
+    pub(crate) fn record_join_target(&mut self, index: u64) {
+        let term = self.term();
+        let join = &mut self.membership.join.0;
+        join.target.get_or_insert(Position { term, index });
+    }
+
+    /// Trusts a configuration in the log that includes this node's ID to mean this node, and not an
+    /// earlier member.
+    pub(crate) fn trust_logged_membership(&mut self) {
+        let mut configs = self.membership.configs.iter();
+        self.membership.join.0.was_added = configs.any(|(_, members)| members.contains(self.id()));
     }
 
     /// The index from which on the committed members do not include this node, if this is known.
