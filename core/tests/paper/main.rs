@@ -2,6 +2,7 @@
 //! test per sentence. A test's comment quotes the sentence, and its body runs it on the protocol in
 //! virtual time.
 
+mod busy_changes;
 mod dissertation;
 mod durability;
 mod economy;
@@ -13,6 +14,7 @@ mod leader_process;
 mod limits;
 mod log;
 mod long_messages;
+mod member_status;
 mod promises;
 mod removal;
 mod restored;

@@ -14,7 +14,7 @@ use biglock_doubles::cluster::{
 
 use super::section_7_install_snapshot::whole;
 
-fn add(id: u64) -> Change {
+pub fn add(id: u64) -> Change {
     let (id, address) = (NodeId(id), String::new());
     Change::AddLearner { id, address }
 }
@@ -24,7 +24,7 @@ fn cluster(n: u64, more: u64) -> Cluster {
     cluster_with(n, more, |_| {})
 }
 
-fn cluster_with(n: u64, more: u64, change: impl Fn(&mut Settings)) -> Cluster {
+pub fn cluster_with(n: u64, more: u64, change: impl Fn(&mut Settings)) -> Cluster {
     Cluster::with(n + more, |settings| {
         settings.members = if settings.id.0 <= n {
             Members::voting((1..=n).map(NodeId))
@@ -35,11 +35,15 @@ fn cluster_with(n: u64, more: u64, change: impl Fn(&mut Settings)) -> Cluster {
     })
 }
 
-fn try_change(cluster: &mut Cluster, id: u64, change: &Change) -> Result<Position, ChangeRefused> {
+pub fn try_change(
+    cluster: &mut Cluster,
+    id: u64,
+    change: &Change,
+) -> Result<Position, ChangeRefused> {
     cluster.with_raft(id, |raft, at| raft.change_members(at, change))
 }
 
-fn change(cluster: &mut Cluster, id: u64, change: &Change) -> u64 {
+pub fn change(cluster: &mut Cluster, id: u64, change: &Change) -> u64 {
     let began = try_change(cluster, id, change);
     began
         .unwrap_or_else(|why| panic!("{change:?}: {why}"))
@@ -51,7 +55,7 @@ fn voters(cluster: &Cluster, id: u64) -> Vec<u64> {
 }
 
 /// Delivers all messages until every server knows the commit index.
-fn settle(cluster: &mut Cluster, leader: u64) {
+pub fn settle(cluster: &mut Cluster, leader: u64) {
     cluster.deliver_all();
     if cluster.role(leader) == RoleKind::Leader {
         cluster.heartbeat(leader);
