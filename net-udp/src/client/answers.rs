@@ -10,7 +10,9 @@
 //!    continues if it would end in time, and the answer ahead may not.
 //! 4. If fragments arrive far too slowly for the timeout, the client may ask another node.
 //!
-//! So the client normally keeps the fastest sender. Each other sender wastes the fragments that it
+//! Rule 2 ensures that a wrong speed estimate never discards the reply with the most progress.
+//!
+//! The client normally keeps the fastest sender. Each other sender wastes the fragments that it
 //! had in flight, which for a small reply can be all of them. A node that is asked later sends the
 //! reply from the beginning, and needs a few round trips to grow its window. At a round-trip time
 //! of about 160 ms, the trial may end before that node has reached full speed. The client then

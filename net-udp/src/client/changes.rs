@@ -18,15 +18,16 @@ use crate::round_trip::{LONGEST, SHORTEST};
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 impl Client {
-    /// Changes the membership by one node, and returns when the change is committed. A change that
-    /// is already in effect counts as success, because of two copies of this request, the first may
-    /// make the change and the second be refused. So after a refusal, the client compares the
-    /// change with the list of [members](Client::members). That list may contain a change that is
-    /// not committed yet. A copy of the request that the network delays may make the change after
-    /// this call has returned.
+    /// Makes a single-node membership change, and returns when it is committed.
     ///
-    /// [`Change::Promote`] waits until the learner has caught up, for up to half of the
-    /// [timeout](crate::ClientConfig::timeout). A change after which the cluster would stop is
+    /// A change that is already in effect counts as success, because the first attempt may have
+    /// made the change and a retry then been refused. To detect this, the client checks the list of
+    /// [members](Client::members) after a refusal. That list may include a change that is not yet
+    /// committed. Also, an attempt that the network has delayed may make the change after this call
+    /// has returned.
+    ///
+    /// [`Change::Promote`] waits for the learner to catch up, for up to half of the
+    /// [timeout](crate::ClientConfig::timeout). A change that would make the cluster unavailable is
     /// refused; see [`Refused::can_be_forced`].
     ///
     /// # Errors
@@ -47,11 +48,11 @@ impl Client {
         }
     }
 
-    /// Gives a member another address. It keeps its number, its role and its data, and the other
-    /// nodes need no restart.
+    /// Changes a member's address. The member keeps its node ID, role and data, and the other nodes
+    /// need no restart.
     ///
     /// # Errors
-    /// As [`change_members`](Client::change_members).
+    /// See [`change_members`](Client::change_members).
     pub fn move_member(&mut self, id: u64, address: impl Into<String>) -> Result<(), ClientError> {
         let (id, mut address) = (NodeId(id), address.into());
         let name = check_address(&mut address)?;
@@ -71,8 +72,9 @@ impl Client {
         }
     }
 
-    /// As [`change_members`](Client::change_members), even if the cluster may stop because of the
-    /// change. It then returns an error, and the change may take effect later.
+    /// Like [`change_members`](Client::change_members), even if the change may make the cluster
+    /// unavailable. If that happens, the call returns an error, but the change may still take
+    /// effect later.
     ///
     /// # Errors
     /// If the change is invalid, or there is no answer in time.

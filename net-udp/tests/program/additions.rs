@@ -69,14 +69,14 @@ fn expected(form: Form, situation: Situation, variant: Variant) -> Outcome {
     };
     match situation {
         Situation::Ready | Situation::LoadsInTime | Situation::AppliesInTime => Outcome::Serves,
-        Situation::LoadsTooLong => Outcome::Warns("still loads its state"),
+        Situation::LoadsTooLong => Outcome::Warns("still loading its state"),
         Situation::FailsToLoad => Outcome::Warns("out of memory"),
         Situation::FallsSilent => Outcome::Warns("no answer from"),
         Situation::ReceivesSnapshot if variant != Variant::FirstRelease => {
-            before_promotion("it receives a snapshot, ")
+            before_promotion("it is receiving a snapshot, ")
         }
         Situation::ReceivesSnapshot | Situation::ReceivesLog => {
-            before_promotion("it still receives the log or a snapshot")
+            before_promotion("it is still receiving the log or a snapshot")
         }
         Situation::Unreached => before_promotion("the leader has not reached it"),
         Situation::Hidden => before_promotion("no answer from"),

@@ -201,7 +201,7 @@ fn a_node_is_added_leads_and_another_is_removed() {
     };
     let old = cluster.node(1, 3, &[]);
     let back = add(&cluster);
-    back.failed_with(&["before it was removed", "an empty --data folder"]);
+    back.failed_with(&["before it was removed", "an empty --data directory"]);
     old.signal(Signal::KILL);
     old.ended();
     fs::remove_dir_all(cluster.folder.path().join("1")).expect("the node has stopped");

@@ -34,13 +34,14 @@ pub struct Args {
     /// Give up after this time, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 1000, value_parser = value_parsers::millis)]
     timeout_ms: u64,
-    /// The file with the keys of the cluster, as for `biglock node --key-file`
+    /// The cluster's key file, as for `biglock node --key-file`
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// Print JSON
     #[arg(long)]
     json: bool,
-    /// Print all counters in the text format of Prometheus; without an answer, `biglock_up` is 0
+    /// Print all metrics in the Prometheus text format; if the node does not reply, `biglock_up` is
+    /// 0
     #[arg(long, conflicts_with = "json")]
     metrics: bool,
     #[command(flatten)]

@@ -35,25 +35,25 @@ pub struct Members {
 enum Action {
     /// Add a node that was started with `biglock node --join`
     ///
-    /// The node joins as a learner, and becomes a voter once it has caught up with the log. If the
-    /// node does not respond yet, the command retries until the timeout. It then waits until the
-    /// node has loaded its state; if that outlasts the timeout, it succeeds with a warning. It is
-    /// safe to repeat the command: it skips the steps that are complete.
+    /// The node joins as a non-voting learner, and is promoted to voter once it has caught up with
+    /// the log. If the node does not respond yet, the command retries until the timeout. After the
+    /// promotion, it waits for the node to load its state; if that wait times out, it succeeds with
+    /// a warning. The command is idempotent: running it again skips the completed steps.
     Add {
         /// The node and its address, e.g. 4=127.0.0.1:7004 or 4=node-4.example:7004. The other
         /// nodes resolve a host name again every 10 s
         #[arg(value_name = "ID=ADDR", value_parser = value_parsers::reachable)]
         node: Peer,
-        /// Add the node as a voter at once, even if it does not respond. The cluster may stop until
-        /// it does
+        /// Add the node as a voter at once, even if it does not respond. The cluster may be
+        /// unavailable until the node responds
         #[arg(long)]
         force: bool,
     },
-    /// Give a node another address
+    /// Change a node's address
     ///
-    /// The node keeps its number and its data. Stop it before or after this command, and start it
-    /// at the new address with its data folder. The configuration of the other nodes can stay as it
-    /// is.
+    /// The node keeps its ID and its data. Stop it before or after this command, and start it at
+    /// the new address with the same data directory. The other nodes' configuration does not need
+    /// to change.
     Move {
         /// The node and its new address, e.g. 3=10.0.0.7:7003 or 3=node-3.example:7003
         #[arg(value_name = "ID=ADDR", value_parser = value_parsers::reachable)]
@@ -62,13 +62,13 @@ enum Action {
     /// Remove a node; a leader that is removed steps down
     ///
     /// If the node is not a member, the command changes nothing, prints a note and exits with
-    /// status 0. It does not remove a voter while fewer than a majority of the other voters
-    /// respond: the cluster could not commit anything afterwards.
+    /// status 0. It refuses to remove a voter unless a majority of the remaining voters respond,
+    /// because the cluster could not commit anything afterwards.
     Remove {
-        /// The node's number
+        /// The node ID
         #[arg(value_parser = value_parsers::node_id)]
         id: u64,
-        /// Remove the node even if the cluster stops until the missing nodes are started
+        /// Remove the node even if that makes the cluster unavailable until the missing nodes start
         #[arg(long)]
         force: bool,
     },
@@ -170,7 +170,7 @@ fn relocate(cluster: &Cluster, client: &mut Client, node: &Peer) -> anyhow::Resu
     if !status.is_ok_and(|(_, status)| status.id == id) {
         note(format_args!(
             "{id} does not listen on {addr} yet{}: stop it, and start it there with its data \
-             folder",
+             directory",
             as_resolved_here(addr)
         ));
     }
@@ -268,7 +268,7 @@ fn make_voter(
     })?;
     ensure!(
         status.id == id,
-        "{} listens on this address{}: correct the number or the address",
+        "{} listens on this address{}: correct the node ID or the address",
         status.id,
         as_resolved_here(addr)
     );
@@ -277,8 +277,8 @@ fn make_voter(
         // number does not prove that the node belongs here, since it is 1 by default.
         ensure!(
             status.members.is_empty() && status.learners.is_empty(),
-            "it already has members, from another cluster or from before it was removed: \
-             start it with --join and with an empty --data folder"
+            "it already has members, from another cluster or from before it was removed: start it \
+             with --join and with an empty --data directory"
         );
         client.change_members(learner)?;
     }

@@ -21,8 +21,8 @@ pub fn why_behind(cluster: &Cluster, at: SocketAddr, status: &Status) -> String 
         Some(NoLeader::Stopped { why }) => format!("it has stopped: {why}"),
         Some(why) => format!("it has no leader: {why}"),
         None => match cluster.details(at).and_then(|all| all.receiving_snapshot) {
-            Some(progress) => format!("it receives {}", details::snapshot(&progress)),
-            None => "it still receives the log or a snapshot".into(),
+            Some(progress) => format!("it is receiving {}", details::snapshot(&progress)),
+            None => "it is still receiving the log or a snapshot".into(),
         },
     }
 }
@@ -58,9 +58,9 @@ pub fn await_service(
         pause();
         answer = ask(cluster.time_to_answer(until.since(clock.now())));
     }
-    let (at, status) = answer.context("it has fallen silent")?;
+    let (at, status) = answer.context("it no longer responds")?;
     let reason = match goal.0 {
-        Some(_) => "it still loads its state".into(),
+        Some(_) => "it is still loading its state".into(),
         None => why_behind(cluster, at, &status),
     };
     bail!("{reason}; run this command again to wait for it")
