@@ -87,6 +87,7 @@ impl<'a> Call<'a> {
         let info = RequestInfo {
             target,
             timeout: (client.timers).reply_timeout(request.writes(), client.config.timeout),
+            call_timeout: client.config.timeout,
             long: request.is_long().then_some(work),
             jitter: 1.0 + client.random.f64() / 2.0,
         };
@@ -182,6 +183,7 @@ impl<'a> Call<'a> {
         client.send_round(now);
         for address in self.records.take_queries(now) {
             client.send_query(address);
+            self.search.on_last_query();
         }
         let fragments = client.upload.send(now, &mut client.outbox);
         (self.until.min(self.search.due()))

@@ -14,7 +14,8 @@
 //! 8. A request for any node stays with the sender of the [preferred answer](super::answers). If
 //!    that is too slow, the others get the request in turn: each twice, because it may be lost.
 //! 9. A slow leader gets fewer datagrams. If earlier replies were slow, a short request stays there
-//!    beyond its first timeout. If the leader outlasts a failover, the waits double further.
+//!    beyond its first timeout. If the leader outlasts a failover, the waits double further,
+//!    up to a tenth of the call's timeout.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,6 +32,10 @@ const DOUBLING_LIMIT: Duration = Duration::from_millis(160);
 
 /// With the default timeouts, no node names a failed leader for this long.
 const FAILOVER: Duration = Duration::from_millis(750);
+
+/// A leader that seems slow may only be unreachable for a moment. So the backoff for a slow leader
+/// leaves time for about this many retries within the call's timeout.
+const SLOW_LEADER_RETRIES: u32 = 10;
 
 /// How often a request follows a named leader between two timeouts. Nodes may contradict each
 /// other for a while.
@@ -89,6 +94,8 @@ pub(super) struct RequestInfo {
     pub(super) target: Target,
     /// The time within which a reply usually arrives.
     pub(super) timeout: Duration,
+    /// The configured timeout of the whole call.
+    pub(super) call_timeout: Duration,
     /// If the request is sent in fragments, the time that a node may need for its bytes.
     pub(super) long: Option<Duration>,
     /// From 1 to 1.5. It stretches all times, so that clients do not repeat at the same moment.
@@ -125,6 +132,8 @@ pub(super) struct Search {
     longest_sender_gap: Duration,
     /// How often the request has followed a named leader since the latest timeout.
     hops: u32,
+    /// Whether the call has begun its [last queries](super::records) before it times out.
+    is_near_deadline: bool,
     steps: Vec<Step>,
 }
 
@@ -154,6 +163,7 @@ impl Search {
             latest_part: None,
             longest_sender_gap: Duration::ZERO,
             hops: 0,
+            is_near_deadline: false,
             steps: Vec::new(),
         };
         search.send_to(now, first);
@@ -263,6 +273,11 @@ impl Search {
         }
     }
 
+    /// The call is about to time out, and has asked a node whether it has the request.
+    pub(super) fn on_last_query(&mut self) {
+        self.is_near_deadline = true;
+    }
+
     /// No process listens at the address of this node.
     pub(super) fn on_closed(&mut self, now: Time, id: NodeId) {
         let is_new = self.closed.insert(id);
@@ -333,7 +348,10 @@ impl Search {
             self.named_since = now;
         }
         self.named_leader = self.nodes.get(&leader).copied();
-        let has_request = leader == self.current && self.is_open();
+        // A leader that has the request answers a query with `Busy`. If it names itself instead,
+        // the request was probably lost, and near the deadline the retry timer may fire too late.
+        let is_lost = from == leader && self.is_near_deadline && !self.is_long();
+        let has_request = leader == self.current && self.is_open() && !is_lost;
         // A node that has failed this request counts again if it states itself that it leads.
         let may_lead = from == leader || !self.tried.contains(&leader);
         if self.named_leader.is_some() && !has_request && may_lead && self.hops < MAX_HOPS {
@@ -504,11 +522,10 @@ impl Search {
         let grown = (silence / 4)
             .max(2 * self.longest_sender_gap)
             .min(taken / 4);
-        let limit = if self.has_slow_leader(now) {
-            LONGEST
-        } else {
-            DOUBLING_LIMIT.max(grown)
-        };
+        let mut limit = DOUBLING_LIMIT.max(grown);
+        if self.has_slow_leader(now) {
+            limit = limit.max(self.info.call_timeout / SLOW_LEADER_RETRIES);
+        }
         let wait = taken.min(limit).clamp(at_least, LONGEST);
         wait.mul_f64(self.info.jitter)
     }
