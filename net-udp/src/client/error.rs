@@ -180,12 +180,15 @@ fn numbers(nodes: &BTreeSet<NodeId>) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LastResponse {
-    /// No response at all. A node without a leader also holds a read back for a while.
+    /// No response at all. The nodes may be down, unreachable or overloaded. A node without a
+    /// leader also holds a read back for a while.
     Nothing,
     /// This node is not the leader, and does not know the leader. For a read, it may instead be too
     /// far behind its leader.
     NoLeader(NodeId),
-    /// This node named a leader that did not respond, or could not complete the request.
+    /// This node named a leader that did not complete the request in time. That leader may be down,
+    /// unreachable, overloaded, or without a majority. An overloaded node still answers status
+    /// requests promptly.
     SilentLeader {
         /// The node that responded.
         from: NodeId,
@@ -217,7 +220,8 @@ impl fmt::Display for LastResponse {
         match self {
             LastResponse::Nothing => f.write_str(
                 "no node responded; check that a majority of the nodes runs, that these are their \
-                 addresses, and that the cluster number and the keys are correct",
+                 addresses, and that the cluster number and the keys are correct. If the nodes \
+                 answer `biglock status`, they may be overloaded or too far away for this timeout",
             ),
             LastResponse::NoLeader(id) => write!(
                 f,
@@ -226,9 +230,10 @@ impl fmt::Display for LastResponse {
             ),
             LastResponse::SilentLeader { from, leader } => write!(
                 f,
-                "{from} names {leader} as the leader, which does not respond or could not \
-                 complete the request; check that {leader} can be reached, and that a majority of \
-                 the nodes runs"
+                "{from} names {leader} as the leader, which did not complete the request in \
+                 time; if {leader} answers `biglock status` from this machine, it may be \
+                 overloaded (raise the timeout, or reduce the load) or lack a majority; otherwise \
+                 it is down or unreachable"
             ),
             LastResponse::NotSent => {
                 f.write_str("earlier requests have used up the time, so this one was not sent")
