@@ -22,6 +22,7 @@ use crate::codec::{Frame, MAX_DATAGRAM, Part, SAFE_DATAGRAM, size_of};
 use crate::compat::log_targets::TRANSPORT as LOG;
 use crate::fragment::{Packet, Source};
 use crate::locked_state::long_messages::{Packets, To};
+use crate::locked_state::reply_addresses::Origin;
 use crate::locked_state::{Destination, TransportState};
 use crate::peers::Sending;
 use crate::socket::batch::Batch;
@@ -104,7 +105,7 @@ impl Link {
         self.enter(outside, "address a datagram", |state| {
             let now = state.now();
             let header = keys.map(|_| state.tickets.outgoing(now, to, datagram));
-            (header, state.reply_addresses.get(&to).copied())
+            (header, state.reply_address(to))
         })
     }
 
@@ -123,6 +124,20 @@ impl Link {
         to: SocketAddr,
     ) -> io::Result<()> {
         self.send(outside, datagram.map_err(io::Error::other)?, to)
+    }
+
+    /// Sends a reply from the address that its request was sent to, unless it could not be encoded.
+    pub(crate) fn send_reply(
+        &self,
+        outside: &mut Outside,
+        datagram: Result<&[u8], TooLong>,
+        request: Origin,
+    ) -> io::Result<()> {
+        let datagram = datagram.map_err(io::Error::other)?;
+        let (header, _) = self.address(outside, datagram, request.sender);
+        self.seal(header, datagram, |bytes| {
+            self.socket()?.send(bytes, request.sender, request.own)
+        })
     }
 
     /// Sends messages to their nodes. One section finds all of these.

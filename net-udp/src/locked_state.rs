@@ -10,9 +10,10 @@ pub(crate) mod long_messages;
 mod long_replies;
 pub(crate) mod lookups;
 mod node_queue;
+pub(crate) mod reply_addresses;
 pub(crate) mod requests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -29,10 +30,8 @@ use backup::OpenBackup;
 use long_messages::LongMessages;
 use lookups::Lookups;
 use node_queue::Backlog;
+use reply_addresses::ReplyAddresses;
 use requests::{RequestId, Requests};
-
-/// The maximum number of senders whose reply address is stored.
-const MAX_SENDERS: usize = 4096;
 
 /// The state of a transport.
 pub struct TransportState {
@@ -47,8 +46,7 @@ pub struct TransportState {
     pub(crate) addresses: Addresses,
     pub(crate) contacts: Contacts,
     pub(crate) missing: MissingAddresses,
-    /// The own address that each sender has used, if the socket listens on several.
-    pub(crate) reply_addresses: BTreeMap<SocketAddr, IpAddr>,
+    pub(crate) reply_addresses: ReplyAddresses,
     /// Tickets and numbers of authenticated datagrams.
     pub(crate) tickets: Tickets,
     pub(crate) long: LongMessages,
@@ -96,7 +94,7 @@ impl TransportState {
             addresses,
             contacts: Contacts::default(),
             missing: MissingAddresses::default(),
-            reply_addresses: BTreeMap::new(),
+            reply_addresses: ReplyAddresses::default(),
             tickets,
             long,
             old_nodes: OldNodes::default(),
@@ -142,6 +140,7 @@ impl TransportState {
 
     /// Records a message of a node.
     pub(crate) fn received_from(&mut self, now: Time, id: NodeId, from: SocketAddr) {
+        self.reply_addresses.mark_as_node(from);
         if let Some(is_expected) = self.addresses.received_from(id, from) {
             self.contacts.received_from(now, id, from, is_expected);
             if !is_expected {
@@ -158,11 +157,10 @@ impl TransportState {
         }
     }
 
-    pub(crate) fn set_reply_address(&mut self, sender: SocketAddr, own: IpAddr) {
-        let known = &mut self.reply_addresses;
-        if known.insert(sender, own).is_none() && known.len() > MAX_SENDERS {
-            *known = BTreeMap::from([(sender, own)]);
-        }
+    /// The source address for a datagram to this destination, if the socket listens on several.
+    pub(crate) fn reply_address(&self, to: SocketAddr) -> Option<IpAddr> {
+        let recent = self.reply_addresses.get(to);
+        recent.or_else(|| self.long.reply_address(to))
     }
 
     /// The requests without a reply. A model cannot send enough of them to reach their limit.

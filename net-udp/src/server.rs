@@ -30,6 +30,7 @@ use crate::codec::{
 use crate::compat::log_targets::RECEIVER;
 use crate::joined::Joined;
 use crate::link::Link;
+use crate::locked_state::reply_addresses::Origin;
 use backup::BackupThread;
 use held::HeldRequests;
 use outcomes::{change_failed, not_leader, propose_failed, read_failed, transfer_failed};
@@ -90,7 +91,7 @@ impl Server {
         &mut self,
         outside: &mut Outside,
         ClientRequest { client, xid, ask }: ClientRequest<AnyAsk>,
-        from: SocketAddr,
+        from: Origin,
         long_reply: bool,
     ) {
         self.link.counts.client_requests.add(1);
@@ -104,9 +105,9 @@ impl Server {
         let id = (client, xid);
         let subject = leader_query::subject(xid, &ask);
         let (pending, is_new, has_subject) = self.link.enter(outside, "begin a request", |state| {
-            let is_answered = state.long.answers(from, id);
+            let is_answered = state.long.answers(from.sender, id);
             if subject.is_some() || is_answered {
-                state.long.permit_handshake(from);
+                state.long.permit_handshake(from.sender);
             }
             let pending = &mut state.requests.pending;
             let has_subject = subject.is_some_and(|xid| pending.contains(&(client, xid)));

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::mem::take;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use biglock::{Message, NodeId, Time};
 use bytes::Bytes;
 
 use super::long_replies::LongReplies;
 use super::node_queue::{Backlog, Queue};
+use super::reply_addresses::Origin;
 use super::requests::RequestId;
 use crate::codec::{NO_NODE, Part};
 use crate::compat::old_nodes::OldNodes;
@@ -115,16 +116,16 @@ impl LongMessages {
     }
 
     /// Sends the reply to a request. Returns false, and does nothing, if too many are being sent.
-    pub(crate) fn reply(
-        &mut self,
-        now: Time,
-        to: (SocketAddr, RequestId),
-        content: &Joined,
-    ) -> bool {
+    pub(crate) fn reply(&mut self, now: Time, to: (Origin, RequestId), content: &Joined) -> bool {
         let (senders, discarded) = (&mut self.senders, &mut self.discarded);
         let has_room = self.replies.begin(now, to, content, senders, discarded);
         self.alarm = self.due();
         has_room
+    }
+
+    /// The local address at which this client has asked for its latest fragmented reply.
+    pub(super) fn reply_address(&self, client: SocketAddr) -> Option<IpAddr> {
+        self.replies.reply_address(client)
     }
 
     /// Whether the reply to this request is on its way to this address.

@@ -6,11 +6,12 @@
 //! gets one for each of its requests, and nothing else of a long reply.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use biglock::Time;
 
 use super::long_messages::{Discarded, Packets, To, take_packets};
+use super::reply_addresses::Origin;
 use super::requests::RequestId;
 use crate::codec::Part;
 use crate::fragment::{FragmentSender, SenderFactory};
@@ -44,6 +45,8 @@ struct Client {
     /// Since when `sender` may have a datagram before its next timeout.
     ready: Option<Time>,
     used: Time,
+    /// The local address that the request was sent to.
+    own: Option<IpAddr>,
 }
 
 impl LongReplies {
@@ -51,11 +54,12 @@ impl LongReplies {
     pub(super) fn begin(
         &mut self,
         now: Time,
-        (address, id): (SocketAddr, RequestId),
+        (origin, id): (Origin, RequestId),
         content: &Joined,
         senders: &mut SenderFactory,
         discarded: &mut Discarded,
     ) -> bool {
+        let address = origin.sender;
         let replaced = self.to.get(&address).map_or(0, |client| client.bytes());
         if self.bytes - replaced + content.len() > MAX_BYTES {
             return false;
@@ -63,7 +67,7 @@ impl LongReplies {
         let new = || Box::new(Client::new(senders.for_client(address), now));
         self.to.entry(address).or_insert_with(new);
         self.change(address, |client| {
-            client.used = now;
+            (client.used, client.own) = (now, origin.own);
             client.sender.permit_handshake();
             if !client.answers(id) {
                 client.end(discarded);
@@ -72,6 +76,10 @@ impl LongReplies {
             }
         });
         true
+    }
+
+    pub(super) fn reply_address(&self, client: SocketAddr) -> Option<IpAddr> {
+        self.to.get(&client)?.own
     }
 
     /// Whether the reply to this request is on its way to this address.
@@ -171,6 +179,7 @@ impl Client {
             reply: None,
             ready: None,
             used: now,
+            own: None,
         }
     }
 

@@ -2,11 +2,11 @@
 //! receiver uses. It stores no command: the client sends that to the new leader.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::{NodeId, Time};
 
+use crate::locked_state::reply_addresses::Origin;
 use crate::locked_state::requests::RequestId;
 
 /// The maximum number of held requests. Further clients find the leader when they repeat theirs.
@@ -29,7 +29,7 @@ pub(super) struct HeldRequests {
 
 struct Held {
     xid: u64,
-    from: SocketAddr,
+    from: Origin,
     until: Time,
     state: State,
 }
@@ -46,7 +46,7 @@ enum State {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Notice {
     pub(super) id: RequestId,
-    pub(super) to: SocketAddr,
+    pub(super) to: Origin,
     pub(super) is_refused: bool,
 }
 
@@ -56,7 +56,7 @@ impl HeldRequests {
     }
 
     /// Holds a request in place of the client's earlier one.
-    pub(super) fn add(&mut self, now: Time, (client, xid): RequestId, from: SocketAddr) {
+    pub(super) fn add(&mut self, now: Time, (client, xid): RequestId, from: Origin) {
         if self.by_client.len() < MAX_HELD || self.by_client.contains_key(&client) {
             let held = Held {
                 xid,
@@ -122,7 +122,8 @@ mod tests {
     const ME: NodeId = NodeId(1);
 
     fn hold(held: &mut HeldRequests, now: Time, client: u64, leader: Option<NodeId>) {
-        held.add(now, (client, 1), ([127, 0, 0, 1], 1).into());
+        let (sender, own) = (([127, 0, 0, 1], 1).into(), None);
+        held.add(now, (client, 1), Origin { sender, own });
         held.refuse((client, 1), leader);
     }
 

@@ -13,6 +13,7 @@ use crate::compat::log_targets::SERVER;
 use crate::joined::Joined;
 use crate::link::Link;
 use crate::locked_state::TransportState;
+use crate::locked_state::reply_addresses::Origin;
 use crate::locked_state::requests::RequestId;
 use crate::socket::with_buffer;
 
@@ -21,8 +22,7 @@ use crate::socket::with_buffer;
 pub(super) struct OpenRequest {
     pub(super) link: Arc<Link>,
     pub(super) id: RequestId,
-    /// The source address of the request.
-    pub(super) from: SocketAddr,
+    pub(super) from: Origin,
     /// Whether the client can receive a reply in fragments.
     pub(super) long_reply: bool,
 }
@@ -101,8 +101,8 @@ impl OpenRequest {
                 reply.outcome = Outcome::AnswerTooLarge { size };
             }
             let encoded = codec::encode_client_reply(buffer, link.cluster, link.id, &reply);
-            if let Err(error) = link.send_encoded(outside, encoded, to) {
-                let node = link.id.0;
+            if let Err(error) = link.send_reply(outside, encoded, to) {
+                let (node, to) = (link.id.0, to.sender);
                 tracing::debug!(target: SERVER, node, %to, %error, "cannot reply to a client");
             }
         });
@@ -158,7 +158,7 @@ pub(super) fn send_notices(
         let buffer = &mut [0; 128];
         let encoded = codec::encode_client_reply(buffer, link.cluster, link.id, &reply);
         // If it is lost, the client asks again.
-        let _ = link.send_encoded(outside, encoded, to);
+        let _ = link.send_reply(outside, encoded, to);
     }
 }
 
@@ -167,14 +167,13 @@ pub(super) fn send_notices(
 fn address_for(
     link: &Link,
     state: &TransportState,
-    client: SocketAddr,
+    client: Origin,
     id: NodeId,
 ) -> Option<SocketAddr> {
     if id != link.id {
         state.addresses.current(id)
     } else if link.local.ip().is_unspecified() {
-        let own = state.reply_addresses.get(&client)?;
-        Some((own.to_canonical(), link.local.port()).into())
+        Some((client.own?.to_canonical(), link.local.port()).into())
     } else {
         Some(link.local)
     }

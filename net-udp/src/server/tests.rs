@@ -34,7 +34,10 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
     client
         .set_read_timeout(Some(Duration::from_secs(20)))
         .unwrap();
-    let at = client.local_addr().unwrap();
+    let at = Origin {
+        sender: client.local_addr().unwrap(),
+        own: None,
+    };
     let mut outside = Outside::claim("test");
     let mut handle = |client, xid| {
         let ask = AnyAsk::Transfer(NodeId(2));

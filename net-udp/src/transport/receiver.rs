@@ -24,6 +24,7 @@ use crate::fragment::{Reassembler, Source};
 use crate::link::Link;
 use crate::link::wiring::DroppedMessages;
 use crate::locked_state::long_messages::To;
+use crate::locked_state::reply_addresses::Origin;
 use crate::locked_state::{TransportState, WaiterKind};
 use crate::server::{Reader, Server};
 use crate::socket::batch::{BATCH_BUFFER, Batch};
@@ -234,7 +235,7 @@ impl Receiver {
                 self.admit(outside, datagram, from, own)?;
             } else {
                 // The section for the first one has recorded the addresses of all.
-                self.take(outside, datagram, from);
+                self.take(outside, datagram, Origin { sender: from, own });
             }
             if self.bytes > MAX_DATAGRAM {
                 self.deliver_entries(outside);
@@ -285,7 +286,7 @@ impl Receiver {
                 return Err(Stopping);
             }
             if let Some(own) = own {
-                state.set_reply_address(from, own);
+                state.reply_addresses.record(from, own);
             }
             let is_sender = |(id, _)| state.addresses.current(id) == Some(from);
             let is_node = mismatch.is_some() && state.addresses.members().iter().any(is_sender);
@@ -311,7 +312,7 @@ impl Receiver {
             }
         };
         match content {
-            Ok(Some(content)) => self.take(outside, &content, from),
+            Ok(Some(content)) => self.take(outside, &content, Origin { sender: from, own }),
             Ok(None) => {}
             Err(why) => {
                 link.counts.refused(why).add(1);
@@ -322,10 +323,11 @@ impl Receiver {
     }
 
     /// Decodes and processes one datagram.
-    fn take(&mut self, outside: &mut Outside, datagram: &[u8], from: SocketAddr) {
+    fn take(&mut self, outside: &mut Outside, datagram: &[u8], origin: Origin) {
+        let Origin { sender: from, own } = origin;
         let handled = match codec::decode_part(datagram, self.link.cluster) {
-            Ok(None) => self.take_whole(outside, datagram, from),
-            Ok(Some((sender, to, part))) => self.take_part(outside, (sender, from), to, &part),
+            Ok(None) => self.take_whole(outside, datagram, origin),
+            Ok(Some((sender, to, part))) => self.take_part(outside, (sender, from), own, to, &part),
             Err(why) => Err(why),
         };
         if let Err(why) = handled {
@@ -346,17 +348,18 @@ impl Receiver {
         &mut self,
         outside: &mut Outside,
         datagram: &[u8],
-        from: SocketAddr,
+        origin: Origin,
     ) -> Result<(), Invalid> {
-        let cluster = self.link.cluster;
+        let (cluster, from) = (self.link.cluster, origin.sender);
         if let Ok(report) = codec::decode_report(datagram, cluster) {
             self.link.on_status_report(outside, report.status.id);
         } else if let Some(request) = codec::decode_client_request(datagram, cluster)? {
             let arrival = Arrival {
                 request,
-                from,
+                from: origin,
                 long_reply: codec::accepts_long_reply(datagram),
                 length: datagram.len(),
+                is_fragmented: false,
             };
             self.serve_or_queue(outside, arrival);
             self.expects_more = true;
@@ -376,6 +379,7 @@ impl Receiver {
         &mut self,
         outside: &mut Outside,
         from: Source,
+        own: Option<IpAddr>,
         to: NodeId,
         part: &Part<'_>,
     ) -> Result<(), Invalid> {
@@ -394,7 +398,7 @@ impl Receiver {
             state.long.on_reply(now, sender, part)
         };
         let (packets, arrived) = match part {
-            Part::Piece(fragment) => return self.take_fragment(outside, from, to, fragment),
+            Part::Piece(fragment) => return self.take_fragment(outside, from, own, to, fragment),
             &Part::Greeting { number, length } => {
                 let reply = Part::handshake_reply(number, length, link.receive_buffer);
                 link.send_part(outside, &reply, from);
@@ -413,6 +417,7 @@ impl Receiver {
         &mut self,
         outside: &mut Outside,
         from: Source,
+        own: Option<IpAddr>,
         to: NodeId,
         fragment: &Fragment<&[u8]>,
     ) -> Result<(), Invalid> {
@@ -425,14 +430,23 @@ impl Receiver {
         };
         // The sender need not wait until the message is processed.
         self.send_acks(outside);
+        let length = content.len();
         match codec::decode_content(content, from.0, to)? {
             Content::Messages(messages) => {
                 self.deliver_from(outside, from, to, messages.into_iter().map(Ok))?;
             }
             Content::Request(request) if from.0 == NO_NODE => {
-                // It bypasses the backlog, where a drop would waste the whole transfer.
-                self.deliver_entries(outside);
-                self.server.handle(outside, request, from.1, true);
+                let arrival = Arrival {
+                    request,
+                    from: Origin {
+                        sender: from.1,
+                        own,
+                    },
+                    long_reply: true,
+                    length,
+                    is_fragmented: true,
+                };
+                self.serve_or_queue(outside, arrival);
             }
             Content::Request(_) | Content::Reply(_) => return Err(Invalid::Kind),
         }

@@ -18,7 +18,14 @@ fn begin(replies: &mut LongReplies, now: Time, client: usize, id: RequestId, of:
         random: Rng::with_seed(1),
     };
     let of = &of.clone().into();
-    replies.begin(now, (address(client), id), of, senders, &mut Vec::new())
+    let (sender, own) = (address(client), None);
+    replies.begin(
+        now,
+        (Origin { sender, own }, id),
+        of,
+        senders,
+        &mut Vec::new(),
+    )
 }
 
 /// Runs until all replies are abandoned. Returns the number of datagrams.

@@ -1,17 +1,20 @@
-//! The requests that an overloaded receiver has read, but not yet served. A plain value.
+//! The queue of requests that an overloaded receiver has read, but not yet served.
 //!
-//! In the socket, they would delay the messages of other nodes until the leader loses its majority.
-//! Here, their copies also take no room and cause no work. For its client, a dropped request is a
-//! lost datagram.
+//! Left in the socket, these requests would delay the messages of other nodes until the leader lost
+//! its majority. The queue also deduplicates retries, so they take no memory and cause no work.
+//!
+//! A request that fits into one datagram is dropped if it is too old or the queue is full, and its
+//! client retries. A fragmented request is never dropped for these reasons, because its client
+//! would have to upload all of it again.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::Time;
 
 use crate::codec::cluster_tag::ClusterTag;
 use crate::codec::{AnyAsk, ClientRequest, leader_query};
+use crate::locked_state::reply_addresses::Origin;
 use crate::locked_state::requests::RequestId;
 
 /// The datagrams that the receiver may read for each request that it takes from here.
@@ -21,17 +24,22 @@ pub(crate) const READ_AHEAD: usize = 16;
 const MAX_BYTES: usize = 16 << 20;
 const OVERHEAD: usize = 384;
 
+/// A fragmented request is queued only up to this total, so a few large values cannot take the
+/// memory that thousands of small requests need.
+const MAX_BYTES_FOR_FRAGMENTED: usize = MAX_BYTES / 2;
+
 /// An older request is dropped. The first command of a client needs two requests, and both must
 /// fit into the default timeout.
 const MAX_AGE: Duration = Duration::from_secs(4);
 
-/// A request that has arrived as one datagram.
+/// A request that has arrived completely.
 pub(crate) struct Arrival {
     pub(crate) request: ClientRequest<AnyAsk>,
-    pub(crate) from: SocketAddr,
+    pub(crate) from: Origin,
     pub(crate) long_reply: bool,
-    /// The length of the datagram.
+    /// The length of the datagram, or of the reassembled message.
     pub(crate) length: usize,
+    pub(crate) is_fragmented: bool,
 }
 
 #[derive(Default)]
@@ -70,8 +78,10 @@ impl Backlog {
         self.queue.len()
     }
 
-    /// Adds a request if there is room. A copy takes the place of the earlier one.
-    pub(crate) fn push(&mut self, now: Time, arrival: Arrival) {
+    /// Adds a request if it fits. A retry takes the place of the queued request. A fragmented
+    /// request that does not fit is returned, and the caller must serve it at once.
+    #[must_use]
+    pub(crate) fn push(&mut self, now: Time, arrival: Arrival) -> Option<Arrival> {
         let id @ (client, xid) = arrival.id();
         // The client's previous call has ended. Number 0 belongs to no call.
         if arrival.is_tagged() && xid as u32 > 1 {
@@ -79,21 +89,26 @@ impl Backlog {
             self.remove((client, leader_query::xid(xid - 1)));
         }
         let (place, since) = self.remove(id).unwrap_or((self.next_place, now));
-        if self.bytes + arrival.length + OVERHEAD <= MAX_BYTES {
-            self.bytes += arrival.length + OVERHEAD;
+        let bytes = self.bytes + arrival.length + OVERHEAD;
+        if arrival.is_fragmented && bytes > MAX_BYTES_FOR_FRAGMENTED {
+            return Some(arrival);
+        }
+        if bytes <= MAX_BYTES {
+            self.bytes = bytes;
             self.next_place += 1;
             self.places.insert(id, place);
             self.queue.insert(place, (since, arrival));
         }
+        None
     }
 
-    /// Takes the oldest request that is not too old.
+    /// Takes the next request to serve, and drops the expired requests before it.
     pub(crate) fn pop(&mut self, now: Time) -> Option<Arrival> {
         loop {
             let (_, (since, arrival)) = self.queue.pop_first()?;
             self.places.remove(&arrival.id());
             self.bytes -= arrival.length + OVERHEAD;
-            if now.since(since) <= MAX_AGE {
+            if arrival.is_fragmented || now.since(since) <= MAX_AGE {
                 return Some(arrival);
             }
         }

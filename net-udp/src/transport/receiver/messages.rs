@@ -55,7 +55,7 @@ impl Receiver {
                 return Err(Stopping);
             }
             if let Some(own) = own {
-                state.set_reply_address(from, own);
+                state.reply_addresses.record(from, own);
             }
             let now = state.now();
             state.received_from(now, sender, from);

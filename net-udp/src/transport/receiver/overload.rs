@@ -32,7 +32,9 @@ impl Overload {
 impl Receiver {
     pub(super) fn serve_or_queue(&mut self, outside: &mut Outside, arrival: Arrival) {
         if self.overload.has_backlog() || self.overload.in_a_row == MAX_IN_A_ROW {
-            self.overload.backlog.push(self.link.now(), arrival);
+            if let Some(overtaking) = self.overload.backlog.push(self.link.now(), arrival) {
+                self.serve(outside, overtaking);
+            }
         } else {
             self.overload.in_a_row += 1;
             self.serve(outside, arrival);
@@ -65,7 +67,8 @@ impl Receiver {
         Ok(())
     }
 
-    /// Warns about a lasting overload. Requests wait in the backlog, or for the node's threads.
+    /// Warns if many requests keep waiting, in the backlog or for the node. The receiver cannot see
+    /// why the node takes long, so the warning names the possible causes.
     pub(super) fn watch_load(&mut self, now: Time) {
         let Some(load) = self.server.take_load() else {
             return;
@@ -76,8 +79,11 @@ impl Receiver {
                 target: RECEIVER,
                 node = self.link.id.0,
                 waiting,
-                "the node is overloaded, so calls are slow and may time out: give the nodes more \
-                 processor time or faster disks, or make fewer calls at once, as in a `ClientPool`"
+                "many requests are waiting, so calls are slow and may time out: the node is \
+                 overloaded, or each request waits for a slow disk or a high round-trip time \
+                 between the nodes. Check the nodes' CPU usage, fsync latency and round-trip \
+                 times. If calls get faster with fewer clients, it is an overload: add CPU time or \
+                 disk bandwidth, or limit concurrent calls, for example with a `ClientPool`"
             );
         }
     }

@@ -1,6 +1,8 @@
 //! The turns of a receiver on a socket whose datagrams the test provides.
 
+mod mixed_sizes;
 mod overload;
+mod reply_addresses;
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -16,6 +18,7 @@ use crate::authentication::Tickets;
 use crate::fragment::Packet;
 use crate::link::system::OperatingSystem;
 use crate::socket::{Datagrams, Received};
+use crate::transport::Sender;
 use crate::{Keys, UdpConfig, UdpTransport};
 
 const CLUSTER: u64 = 1;
@@ -34,6 +37,8 @@ struct Fake(Mutex<Records>, OnceLock<(Inbox, Node)>);
 #[derive(Default)]
 struct Records {
     arrived: VecDeque<Vec<u8>>,
+    /// The source and the destination of each of these. The default is `peer()` and `OWN`.
+    routes: VecDeque<(SocketAddr, IpAddr)>,
     /// The length of the datagrams in each of these, if the system has joined them.
     stride: Option<usize>,
     failed_reads: usize,
@@ -44,6 +49,19 @@ struct Records {
     contents: Vec<Vec<u8>>,
     refuses_batches: bool,
     batches: usize,
+}
+
+impl Fake {
+    /// A datagram arrives from this source, at this address of the node.
+    fn arrive(&self, datagram: Vec<u8>, route: (SocketAddr, IpAddr)) {
+        let mut records = self.0.lock().unwrap();
+        records.arrived.push_back(datagram);
+        records.routes.push_back(route);
+    }
+
+    fn unread(&self) -> usize {
+        self.0.lock().unwrap().arrived.len()
+    }
 }
 
 impl Datagrams for Fake {
@@ -79,7 +97,8 @@ impl Datagrams for Fake {
         records.failed_reads += usize::from(records.arrived.is_empty());
         let datagram = records.arrived.pop_front()?;
         buffer[..datagram.len()].copy_from_slice(&datagram);
-        Some((datagram.len(), peer(), Some(OWN)))
+        let (from, own) = records.routes.pop_front().unwrap_or((peer(), OWN));
+        Some((datagram.len(), from, Some(own)))
     }
 
     fn receive_buffer(&self) -> usize {
@@ -107,6 +126,10 @@ impl Receive for Fake {
 fn idle_node() -> (Inbox, Node) {
     let mut config = Config::new(1, [1, 2]);
     config.clock = Clock::manual();
+    unconnected_node(config)
+}
+
+fn unconnected_node(config: Config) -> (Inbox, Node) {
     let (started, inboxes) = mpsc::channel();
     let transport = HookedTransport::unconnected().on_start(move |_, inbox| {
         started.send(inbox).unwrap();
@@ -127,12 +150,20 @@ fn start_with_keys(
 ) -> (Arc<Fake>, UdpTransport, Receiver) {
     let fake = Arc::new(Fake::default());
     fake.0.lock().unwrap().arrived = datagrams.into();
+    let (transport, receiver, _) = start_on(&fake, keys);
+    (fake, transport, receiver)
+}
+
+/// The transport answers every read with a value that needs fragments.
+fn start_on(fake: &Arc<Fake>, keys: Option<Keys>) -> (UdpTransport, Receiver, Sender) {
     let mut config = UdpConfig::new(NodeId(1), CLUSTER, ([0, 0, 0, 0], 1).into());
     config.keys = keys;
     let system = Arc::new(OperatingSystem);
     let transport = UdpTransport::over(config, fake.clone(), system, Clock::manual()).unwrap();
+    let transport = transport.with_reader(|_| vec![7; 5000].into());
     let threads = transport.threads(&mut Outside::caller(), Inbox::new(fake.clone()));
-    (fake, transport, threads.unwrap().0)
+    let (receiver, sender, _) = threads.unwrap();
+    (transport, receiver, sender)
 }
 
 fn message(from: u64, to: u64, body: Body) -> Message {

@@ -5,9 +5,13 @@ fn arrival(client: u64, xid: u64) -> Arrival {
     let ask = AnyAsk::Members;
     Arrival {
         request: ClientRequest { client, xid, ask },
-        from: ([127, 0, 0, 1], 1).into(),
+        from: Origin {
+            sender: ([127, 0, 0, 1], 1).into(),
+            own: None,
+        },
         long_reply: true,
         length: 1024 - OVERHEAD,
+        is_fragmented: false,
     }
 }
 
@@ -15,7 +19,7 @@ fn arrival(client: u64, xid: u64) -> Arrival {
 fn served(requests: impl IntoIterator<Item = (Time, RequestId)>, now: Time) -> Vec<RequestId> {
     let (mut backlog, mut served) = (Backlog::default(), Vec::new());
     for (at, (client, xid)) in requests {
-        backlog.push(at, arrival(client, xid));
+        assert!(backlog.push(at, arrival(client, xid)).is_none());
     }
     while let Some(Arrival { request, .. }) = backlog.pop(now) {
         served.push((request.client, request.xid));

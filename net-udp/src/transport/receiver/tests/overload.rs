@@ -31,10 +31,6 @@ impl Fake {
             .flat_map(|it| codec::decode_client_reply(it, CLUSTER));
         replies.map(|(_, reply)| reply.client as usize).collect()
     }
-
-    fn unread(&self) -> usize {
-        self.0.lock().unwrap().arrived.len()
-    }
 }
 
 /// Takes the turns up to the first that leaves a backlog.
@@ -59,7 +55,7 @@ fn without_an_overload_no_request_waits_for_later_datagrams() {
 }
 
 #[test]
-fn messages_status_requests_and_long_requests_overtake_the_backlog() {
+fn messages_and_status_requests_overtake_the_backlog_but_fragmented_requests_do_not() {
     let content = codec::request_content(&request(MANY), 0);
     let long = Part::Piece(Fragment {
         transfer: 1,
@@ -76,11 +72,14 @@ fn messages_status_requests_and_long_requests_overtake_the_backlog() {
         encoded(&long, 0, 0),
         entry_after(5, 5),
     ]);
-    let (fake, transport, _) = overloaded(datagrams);
+    let (fake, transport, mut receiver) = overloaded(datagrams);
     let (counters, answered) = (transport.counters(), fake.answered());
     assert_eq!((counters.delivered, counters.status_requests), (2, 1));
-    assert_eq!(answered.len(), MAX_IN_A_ROW + 1 + MAX_DRAINED);
-    assert_eq!(answered[MAX_IN_A_ROW], MANY);
+    assert_eq!(answered.len(), MAX_IN_A_ROW + MAX_DRAINED);
+    while receiver.overload.has_backlog() {
+        assert!(receiver.turn(&mut Outside::caller()));
+    }
+    assert_eq!(fake.answered(), Vec::from_iter(0..=MANY));
 }
 
 /// The fake socket panics at a wait for a further datagram.

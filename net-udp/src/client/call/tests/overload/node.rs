@@ -96,7 +96,7 @@ impl Node {
         self.work(READ);
         match self.socket.pop_front().unwrap() {
             (_, Input::Request(arrival)) if self.kind == Nodes::Earlier => self.serve(arrival),
-            (_, Input::Request(arrival)) => self.backlog.push(now, arrival),
+            (_, Input::Request(arrival)) => assert!(self.backlog.push(now, arrival).is_none()),
             (at, Input::Confirmation(id, to, outcome)) => {
                 self.peer_delay = self.peer_delay.max(now.since(at));
                 self.pending.remove(&id);
@@ -116,6 +116,7 @@ impl Node {
 
     fn serve(&mut self, Arrival { request, from, .. }: Arrival) {
         let ClientRequest { client, xid, ask } = request;
+        let from = from.sender;
         let id = (client, ClusterTag::of(Some(ClusterId(7))).write(xid));
         let subject = leader_query::subject(id.1, &ask);
         let outcome = match ask {

@@ -14,6 +14,7 @@ use super::node::{Input, Node};
 use super::{Cell, Fault, Faults, address};
 use crate::client::outbox::Transmit;
 use crate::codec::{self, AnyAsk};
+use crate::locked_state::reply_addresses::Origin;
 use crate::transport::receiver::backlog::Arrival;
 
 /// The port of the first caller.
@@ -160,9 +161,13 @@ impl World {
         }
         let arrival = Arrival {
             request,
-            from: address(CALLERS + caller as u64),
+            from: Origin {
+                sender: address(CALLERS + caller as u64),
+                own: None,
+            },
             long_reply: true,
             length: datagram.len(),
+            is_fragmented: false,
         };
         self.nodes[usize::from(to.port()) - 1].receive(now, Input::Request(arrival));
     }
