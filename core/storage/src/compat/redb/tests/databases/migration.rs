@@ -1,6 +1,5 @@
 //! The move of a whole folder.
 
-use biglock::Storage;
 use biglock_doubles::data_folder::{load, open, snapshot, state, write};
 use biglock_lock::Outside;
 use biglock_raft::{Members, Stored};
@@ -8,6 +7,7 @@ use biglock_raft::{Members, Stored};
 use super::crashes::life;
 use super::{FILE, filled, old};
 
+use crate::Storage;
 use crate::disk::tests::{NODE, entries, vote};
 
 #[test]
@@ -53,7 +53,7 @@ fn a_new_node_stays_new() {
 #[allow(deprecated, reason = "the former name still works")]
 fn the_former_name_opens_the_same_folders() {
     let folder = filled();
-    let mut storage = biglock::RedbStorage::open(folder.path(), 1.into()).unwrap();
+    let mut storage = crate::RedbStorage::open(folder.path(), 1.into()).unwrap();
     assert_eq!(storage.dropped(), None);
     assert!(!storage.is_new());
     let found = storage.load(&Outside::claim("test")).unwrap();
