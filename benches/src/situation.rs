@@ -89,6 +89,7 @@ fn measure(
     // The writes between the failures are those of another workload.
     if let Some(before) = of_workload {
         (samples.writes, samples.failed_writes) = (before.writes, before.failed_writes);
+        samples.omitted_writes = before.omitted_writes;
     }
     Ok(samples)
 }

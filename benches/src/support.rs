@@ -8,6 +8,7 @@ pub(crate) mod pauses;
 pub mod plausibility;
 pub mod plot;
 pub mod processes;
+pub mod reservoir;
 pub mod results;
 pub mod statistics;
 pub mod stopwatch;

@@ -15,6 +15,7 @@ use super::scenario::{Failure, Samples, Scenario, System, Workload};
 use super::writer::{Acknowledged, Writers};
 use crate::support::pauses::Pauses;
 use crate::support::processes::{check_signals, end_children_on_signal};
+use crate::support::reservoir;
 use crate::support::results::{add, nanos};
 use crate::support::stopwatch::{Moment, now, pause};
 
@@ -175,9 +176,8 @@ impl Rounds {
         for _ in 0..MAX_ATTEMPTS {
             let leader = self.healthy_leader()?;
             pause(heartbeat * BEFORE.0);
-            self.record_writes(BEFORE.1)?;
+            let write = self.record_writes(BEFORE.1)?;
             // The failure must also be independent of the client's writes.
-            let write = Duration::from_nanos(self.samples.writes.last().copied().unwrap_or(0));
             pause(heartbeat.max(write).mul_f64(fastrand::f64()));
             if self.healthy_leader()? == leader {
                 return Ok(leader);
@@ -197,16 +197,23 @@ impl Rounds {
         Ok(leader)
     }
 
-    /// Records the writes of a healthy cluster: those until now, and so many more.
-    fn record_writes(&mut self, mut more: usize) -> Result<(), String> {
-        let begin = now();
+    /// Records the writes of a healthy cluster: those until now, and so many more. Returns the
+    /// latency of the last write.
+    fn record_writes(&mut self, mut more: usize) -> Result<Duration, String> {
+        let (begin, mut latency) = (now(), Duration::ZERO);
         while more > 0 {
             let (write, failed) = self.next_write()?;
-            self.samples.writes.push(nanos(write.took));
-            self.samples.failed_writes += failed;
+            let samples = &mut self.samples;
+            latency = write.took;
+            reservoir::record(
+                &mut samples.writes,
+                &mut samples.omitted_writes,
+                nanos(latency),
+            );
+            samples.failed_writes += failed;
             more -= usize::from(write.at > begin);
         }
-        Ok(())
+        Ok(latency)
     }
 
     /// The longest time between two writes, of which the second was acknowledged after the failure.

@@ -8,6 +8,7 @@ use biglock::Config;
 use serde::{Deserialize, Serialize};
 
 use crate::support::nodes::Store;
+use crate::support::reservoir::Totals;
 
 /// What happens to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -207,8 +208,11 @@ pub struct Samples {
     pub needless_elections: u64,
     /// For how long the cluster was healthy.
     pub healthy: u64,
-    /// The times of writes while the cluster was healthy.
+    /// The latencies of writes while the cluster was healthy; in a long run, a random sample.
     pub writes: Vec<u64>,
+    /// The writes that are not in that sample.
+    #[serde(default)]
+    pub omitted_writes: Totals,
     /// The writes that failed meanwhile, and so have no time.
     #[serde(default)]
     pub failed_writes: usize,

@@ -7,14 +7,15 @@ use serde_json::{Value, json};
 use super::suggestion::{Suggestion, suggest};
 use crate::failover::scenario::{Samples, Scenario, System, Timeouts, Workload};
 use crate::support::plot::{Diagram, Line, svg, ticks_around};
-use crate::support::statistics::{mean, p99, quantile};
+use crate::support::reservoir::Totals;
+use crate::support::statistics::{p99, quantile};
 use crate::support::table::{Table, number};
 
 /// The columns of a distribution.
 const COLUMNS: [&str; 6] = ["min", "p50", "mean", "p90", "p99", "max"];
 
-/// The name, the meaning and the samples of a distribution.
-type Distribution<'a> = (&'static str, &'static str, &'a [u64]);
+/// The name, the meaning and the samples of a distribution, and the totals of omitted samples.
+type Distribution<'a> = (&'static str, &'static str, &'a [u64], Totals);
 
 /// A situation, and what was measured in it.
 #[derive(Debug)]
@@ -45,9 +46,20 @@ impl Results {
                 "election",
                 "until a majority knows the next leader",
                 &samples.elections,
+                Totals::default(),
             ),
-            ("outage", "longest gap between two writes", &samples.outages),
-            ("write", "one write without a failure", &samples.writes),
+            (
+                "outage",
+                "longest gap between two writes",
+                &samples.outages,
+                Totals::default(),
+            ),
+            (
+                "write",
+                "one write without a failure",
+                &samples.writes,
+                samples.omitted_writes,
+            ),
         ]
     }
 
@@ -77,7 +89,12 @@ impl Results {
         let round_trip = millis(scenario.network.round_trip);
         if round_trip > 0.0 {
             let meaning = "the same in round trips; at least 2";
-            text += &row(&table, ("", meaning, &samples.writes), round_trip, 2);
+            text += &row(
+                &table,
+                ("", meaning, &samples.writes, samples.omitted_writes),
+                round_trip,
+                2,
+            );
         }
         text + &format!(
             "\nSplit votes:        {} in {} failovers\n\
@@ -99,9 +116,9 @@ impl Results {
     /// The cumulative distributions as SVG.
     pub fn plot(&self) -> String {
         let all = self.distributions().into_iter();
-        let lines = all.filter(|(_, _, times)| !times.is_empty());
+        let lines = all.filter(|(_, _, times, _)| !times.is_empty());
         let lines: Vec<Line> = lines
-            .map(|(name, _, times)| Line::solid(name, times))
+            .map(|(name, _, times, _)| Line::solid(name, times))
             .collect();
         let diagram = Diagram {
             title: self.title(),
@@ -141,10 +158,13 @@ impl Results {
             "longest_stall_ms": samples.stall as f64 / 1e6,
             "suggested": timeouts(self.suggestion.timeouts),
         });
-        for (name, _, times) in self.distributions() {
+        for (name, _, times, omitted) in self.distributions() {
             let each: Vec<f64> = times.iter().map(|&time| time as f64 / 1e6).collect();
-            let mut distribution = json!({ "samples": each });
-            for (column, time) in COLUMNS.iter().zip(figures(times).into_iter().flatten()) {
+            let mut distribution = json!({ "count": times.len() + omitted.count, "samples": each });
+            for (column, time) in COLUMNS
+                .iter()
+                .zip(figures(times, omitted).into_iter().flatten())
+            {
                 distribution[column] = time.into();
             }
             all[format!("{name}_ms")] = distribution;
@@ -176,14 +196,14 @@ impl Results {
 /// The line of a distribution, in units of so many milliseconds. Empty without samples.
 fn row(
     table: &Table,
-    (name, meaning, times): Distribution<'_>,
+    (name, meaning, times, omitted): Distribution<'_>,
     unit: f64,
     decimals: usize,
 ) -> String {
-    let Some(figures) = figures(times) else {
+    let Some(figures) = figures(times, omitted) else {
         return String::new();
     };
-    let mut cells = vec![times.len().to_string()];
+    let mut cells = vec![(times.len() + omitted.count).to_string()];
     for (column, time) in COLUMNS.into_iter().zip(figures) {
         let is_known = column != "p99" || p99(times).is_some();
         cells.push(number(is_known.then_some(time / unit), decimals));
@@ -193,15 +213,16 @@ fn row(
 }
 
 /// The [`COLUMNS`] in milliseconds. `None` without samples.
-fn figures(times: &[u64]) -> Option<[f64; 6]> {
+fn figures(times: &[u64], omitted: Totals) -> Option<[f64; 6]> {
+    let all = times.iter().copied().fold(omitted, Totals::with);
     let at = |part| quantile(times, part);
     let figures = [
-        at(0.0)?,
+        all.min? as f64,
         at(0.5)?,
-        mean(times)?,
+        all.sum / all.count as f64,
         at(0.9)?,
         at(0.99)?,
-        at(1.0)?,
+        all.max? as f64,
     ];
     Some(figures.map(|nanos| nanos / 1e6))
 }

@@ -7,6 +7,7 @@ use biglock_benches::situation::arguments::Arguments;
 use biglock_benches::situation::results::Results;
 use biglock_benches::situation::run;
 use biglock_benches::situation::suggestion::{suggest, with_suggestion};
+use biglock_benches::support::reservoir::{self, CAPACITY};
 use clap::Parser;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -107,6 +108,23 @@ fn the_suggestion_covers_the_network_the_disk_the_machine_and_needless_elections
         let again = scenario(&suggested.flags().join(" ")).expect("valid flags");
         assert_eq!(again.timeouts, suggested);
     }
+}
+
+#[test]
+fn a_long_run_counts_every_write_in_bounded_memory() {
+    // The writes of the first third take 1 ms and the others 4 ms, apart from two outliers.
+    let mut samples = Samples::default();
+    for (count, millis) in [(1, 0), (CAPACITY, 1), (1, 900), (2 * CAPACITY, 4)] {
+        for _ in 0..count {
+            let nanos = millis * 1_000_000;
+            reservoir::record(&mut samples.writes, &mut samples.omitted_writes, nanos);
+        }
+    }
+    assert_eq!(samples.writes.len(), CAPACITY);
+    let table = Results::new(scenario("").unwrap(), Workload::LIGHT, 0, samples).table();
+    let words = table.split_whitespace().collect::<Vec<_>>().join(" ");
+    let row = format!("write {} 0.0 4.0 3.0 4.0 4.0 900.0", 3 * CAPACITY + 2);
+    assert!(words.contains(&row), "{table}");
 }
 
 #[test]
