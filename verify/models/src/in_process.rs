@@ -143,8 +143,8 @@ fn report_failures(model: &'static Model) {
         let message = explained(panic_message(info.payload()));
         // Source files of this workspace have a relative path. Locations in dependencies do not
         // help.
-        let place = info
-            .location()
+        let place = section_of_lost_wake_up(&message)
+            .or(info.location())
             .filter(|at| Path::new(at.file()).is_relative())
             .map(|at| format!(" ({}:{})", at.file(), at.line()))
             .unwrap_or_default();
@@ -152,6 +152,20 @@ fn report_failures(model: &'static Model) {
         let goals = model.goal_counts(&goals);
         broke(executions, goals, events, format!("{message}{place}"));
     }));
+}
+
+/// If the message reports a lost wake-up, the place of the critical section that it names. The
+/// panic itself is in the monitor's check, which tells the user nothing about the mistake.
+fn section_of_lost_wake_up(message: &str) -> Option<places::Place> {
+    let details = message.strip_prefix("lost wake-up: ")?;
+    let is_named = |places::Requested {
+                        thread, section, ..
+                    }: &places::Requested| {
+        details.ends_with(&format!(
+            "(thread {thread}, which held the lock to {section})"
+        ))
+    };
+    Some(places::sections().into_iter().rfind(is_named)?.place)
 }
 
 /// Replaces the messages of loom, which name its internals and not the cause.

@@ -66,7 +66,7 @@ impl Diagram {
                  the lock without waking it",
                 lost.event
             );
-            // The place in this message is that of the monitor's check, not of the mistake.
+            // The picture already marks the critical section that this message names.
             lines.take(1).for_each(String::clear);
         } else if let Some(first) = lines.next()
             && let Some(rest) = first.strip_prefix(&ending.sentence)
