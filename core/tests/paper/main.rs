@@ -11,6 +11,7 @@ mod foreign_learner;
 mod guards;
 mod identity;
 mod leader_process;
+mod learner_delay;
 mod limits;
 mod log;
 mod long_messages;

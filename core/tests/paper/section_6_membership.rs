@@ -50,7 +50,7 @@ pub fn change(cluster: &mut Cluster, id: u64, change: &Change) -> u64 {
         .index
 }
 
-fn voters(cluster: &Cluster, id: u64) -> Vec<u64> {
+pub fn voters(cluster: &Cluster, id: u64) -> Vec<u64> {
     cluster.raft(id).members().voters().map(|id| id.0).collect()
 }
 
@@ -558,7 +558,8 @@ fn votes_are_counted_by_the_latest_members() {
     assert_eq!(cluster.role(1), RoleKind::Candidate);
     cluster.inject(1, 2, 6, granted());
     assert_eq!(cluster.role(1), RoleKind::Leader);
-    let calls = cluster.between(1, 3);
+    cluster.inject(1, 2, 6, matched(3));
+    let calls = cluster.inject(1, 3, 6, matched(2));
     assert_eq!(append_of(&calls[0]).1, [6], "it gets the log all the same");
     let vote = request_vote_with(last(&[7, 7, 7, 7]));
     assert!(
