@@ -29,6 +29,9 @@ pub const TIMEOUT: (u64, u64) = (150, 300);
 /// A time at which every event at [`NOW`] is long ago: the contact with a leader or a majority is
 /// lost, and a transfer is given up.
 pub const LATE: Time = Time::from_nanos(NOW.as_nanos() + TIMEOUT.1 * 1_000_000);
+/// A time at which the events at [`LATE`] are long ago too, even if failed elections have
+/// lengthened the timeouts.
+pub(super) const MUCH_LATER: Time = Time::from_nanos(LATE.as_nanos() + 10 * TIMEOUT.1 * 1_000_000);
 
 /// A renaming: the n-th node gets the id of node `self[n]`.
 pub type Renaming = [u8; MAX_NODES];

@@ -54,7 +54,11 @@ pub fn diagram(
                 },
             ),
         };
-        let outcome = cache.step(nodes[lane], action.event);
+        let outcome = if quiet.is_some_and(|quiet| step >= quiet) {
+            cache.recovery_step(nodes[lane], action.event)
+        } else {
+            cache.step(nodes[lane], action.event)
+        };
         let outcome = cache.outcome(outcome);
         let (next, numbers) = (outcome.next, outcome.sent.clone());
         cache.refresh();

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use biglock::raft::{Change, NodeId};
+use biglock::raft::{Body, Change, NodeId};
 use biglock::{Entry, Message};
 use biglock_spec::Cluster;
 use biglock_spec::panics;
 
-use super::Order;
-use super::canonical_name::{self, FIRST_NODE, Recording, Renaming};
+use super::canonical_name::{self, FIRST_NODE, MUCH_LATER, Recording, Renaming};
 use super::event::{Event, Outcome, bit};
 use super::hash_tables::NumberMap;
 use super::invariants::History;
 use super::machine::{self, Input, Machine, Section};
 use super::setup::Setup;
 use super::summary::{MessageSummary, NodeSummary};
+use super::{Order, orders};
 
 /// The tables that all workers share.
 pub struct Interner {
@@ -25,6 +25,8 @@ pub struct Interner {
     /// The renamings of nodes that leave the initial state unchanged.
     pub renamings: Vec<Renaming>,
     pub(super) setup: Option<&'static Setup>,
+    /// Whether the configuration is one of [`orders::all`], and not a user's own.
+    pub(super) is_built_in: bool,
     /// The messages of another cluster, or the property that it breaks.
     pub(super) strays: Result<Vec<Message>, String>,
     changes: Vec<Change>,
@@ -86,6 +88,7 @@ impl Interner {
             order,
             renamings: renamings(order),
             setup: order.setup(),
+            is_built_in: orders::all().any(|known| std::ptr::eq(known, order)),
             strays: Ok(Vec::new()),
             changes: (order.changes)(),
             nodes: Mutex::default(),
@@ -344,11 +347,27 @@ impl<'a> Cache<'a> {
     /// Runs this event on the node with this number, or looks up its result. Returns the number of
     /// the outcome.
     pub fn step(&mut self, node: u32, event: Event) -> usize {
-        let key = u64::from(node) << 32 | u64::from(event.number());
+        self.cached_step(node, event, false)
+    }
+
+    /// The same in the progress check, where a pre-vote request arrives long after every vote. A
+    /// node refuses pre-votes for a while after it has voted. Because the clock does not advance,
+    /// it would otherwise wait forever for a candidate that is down.
+    pub(super) fn recovery_step(&mut self, node: u32, event: Event) -> usize {
+        let body = |message| self.message(message).value.message.body.inner();
+        let much_later = match event {
+            Event::Receive(message, true) => matches!(body(message), Body::PreVote { .. }),
+            _ => false,
+        };
+        self.cached_step(node, event, much_later)
+    }
+
+    fn cached_step(&mut self, node: u32, event: Event, much_later: bool) -> usize {
+        let key = u64::from(node) << 32 | u64::from(much_later) << 31 | u64::from(event.number());
         if let Some(known) = self.steps.get(key) {
             return known as usize;
         }
-        let outcome = self.run(node, event);
+        let outcome = self.run(node, event, much_later);
         let number = self.outcomes.len();
         self.outcomes.push(outcome);
         self.steps.insert(key, number as u32);
@@ -389,7 +408,7 @@ impl<'a> Cache<'a> {
         self.interner.changes.len() as u8
     }
 
-    fn run(&mut self, node: u32, event: Event) -> Outcome {
+    fn run(&mut self, node: u32, event: Event, much_later: bool) -> Outcome {
         let mut outcome = Outcome {
             next: node,
             sent: Vec::new(),
@@ -404,6 +423,7 @@ impl<'a> Cache<'a> {
         panics::set_quiet(true);
         let stepped = panics::catch(|| match event.background(machine) {
             Some(event) => machine.background(order, event, self.interner.strays.as_ref()?),
+            None if much_later => machine.step_with(order, self.input(event), MUCH_LATER),
             None => machine.step(order, self.input(event)),
         });
         panics::set_quiet(false);

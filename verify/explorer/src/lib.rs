@@ -15,7 +15,7 @@
 //! | [`event`] | what can happen next |
 //! | [`invariants`] | the properties across nodes, and the history that they need |
 //! | `step_rules` | the properties of one input and its messages |
-//! | [`recovery`] | finds dead ends: states from which the cluster cannot continue |
+//! | [`recovery`] | the progress check: any surviving majority elects a leader and commits |
 //! | [`counterexample`] | the path to a broken property, as a diagram |
 //! | [`canonical_name`] | 128-bit names for states, equal under every renaming of the nodes |
 //! | [`interner`], [`summary`] | numbers for nodes, messages and histories; cached outcomes |

@@ -177,6 +177,16 @@ impl Machine {
     /// # Errors
     /// The property that it breaks.
     pub fn step(&self, order: &Order, input: Input<'_>) -> Result<Stepped, String> {
+        self.step_with(order, input, LATE)
+    }
+
+    /// The same, but a late message arrives at `late_time`.
+    pub(super) fn step_with(
+        &self,
+        order: &Order,
+        input: Input<'_>,
+        late_time: Time,
+    ) -> Result<Stepped, String> {
         if let Input::Crash { torn } = input {
             return self.crash(order, torn);
         }
@@ -184,7 +194,7 @@ impl Machine {
             Input::Receive { message, .. } => Some(message),
             _ => None,
         };
-        self.run(order, received, |step| step.input(input))
+        self.run(order, received, |step| step.input(input, late_time))
     }
 
     /// The same for an internal event. `strays` are the messages of another cluster.
@@ -416,11 +426,11 @@ impl Step<'_> {
         Ok(result)
     }
 
-    fn input(&mut self, input: Input<'_>) -> Result<Option<u64>, String> {
+    fn input(&mut self, input: Input<'_>, late_time: Time) -> Result<Option<u64>, String> {
         let now = self.now;
         match input {
             Input::Receive { message, late } => {
-                let now = if late { now.max(LATE) } else { now };
+                let now = if late { now.max(late_time) } else { now };
                 self.arrival = now;
                 if !late
                     && self.machine.host().is_some()
@@ -444,7 +454,7 @@ impl Step<'_> {
             Input::Count => self.count()?,
             Input::Beat => {
                 self.section(|raft| raft.heartbeat(at(now)))?;
-                self.machine.beats += 1;
+                self.machine.beats = self.machine.beats.saturating_add(1);
             }
             Input::GiveUp => self.section(|raft| raft.heartbeat(at(LATE)))?,
             Input::Propose => {

@@ -24,7 +24,9 @@
 //! `orders-slow-follower`) entries that are read from the disk. In some, only one or two nodes take
 //! steps after the opening. On a *slow* node, any event may fall between the start and the end of a
 //! write, of applying, of saving a snapshot, and of reading or storing the data of a transfer.
+//! The configurations of `interrupted` use the same kind of node for membership changes.
 
+mod interrupted;
 mod shipped;
 
 use std::sync::LazyLock;
@@ -39,14 +41,18 @@ use super::{Bounds, First, Order};
 
 /// All of them, in the order of the table.
 pub fn all() -> impl Iterator<Item = &'static Order> {
-    let shipped = shipped::SETUPS.iter().map(|setup| &setup.order);
+    let shipped = setups().map(|setup| &setup.order);
     ORDERS.iter().chain(SMALL.iter()).chain(shipped)
+}
+
+fn setups() -> impl Iterator<Item = &'static Setup> {
+    shipped::SETUPS.iter().chain(interrupted::SETUPS.iter())
 }
 
 impl Order {
     /// Its setup, if it runs nodes as they ship.
     pub(super) fn setup(&self) -> Option<&'static Setup> {
-        let mut all = shipped::SETUPS.iter().chain([&shipped::NEIGHBOUR]);
+        let mut all = setups().chain([&shipped::NEIGHBOUR]);
         all.find(|setup| setup.order.name == self.name)
     }
 }

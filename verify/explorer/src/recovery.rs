@@ -1,40 +1,74 @@
-//! Finds dead ends: states from which the cluster cannot continue.
+//! The progress check. It finds dead ends: states from which the cluster cannot continue.
 //!
-//! From each state, all messages in transit are lost, and then there are no more faults: no node
-//! crashes, every message arrives once and in order, and the nodes campaign in turn as often as
-//! necessary. A leader must be elected that commits its whole log and one more command. This tries
-//! only one of very many continuations and shows that it exists. The simulator checks that a
-//! cluster finds one in time.
+//! From each state, all messages in transit are lost, and some nodes may stay down forever. The
+//! other nodes, the *survivors*, see no more faults: none crashes, every message between them
+//! arrives once and in order, and they campaign in turn. They must elect a leader that accepts a
+//! new command and commits it. This shows that one successful continuation exists. The simulator
+//! checks that a cluster finds one in time.
 //!
-//! Because the messages are lost, the result depends only on the nodes. So each combination of
-//! nodes is tried once.
+//! The check runs once with all nodes, and once for each smaller set of survivors to which Raft
+//! promises progress (see `survivors`). There are two exceptions:
+//! - A configuration with a clock skips the check. Its clock stops at the last moment, so a lease
+//!   might never expire.
+//! - A user's own configuration is checked only with all nodes. Its initial logs need not be ones
+//!   that Raft can produce, so the promise may not apply.
+//!
+//! Because the messages are lost, the result depends only on the states of the survivors. Each
+//! combination of them is therefore tried once.
+
+mod survivors;
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-use super::canonical_name::{MAX_NODES, NOW};
+use self::survivors::NodeSet;
+use super::canonical_name::{self, IDENTITY, MAX_NODES, NOW};
 use super::event::{Action, Event};
 use super::hash_tables::NameSet;
 use super::interner::{Cache, locked};
-use super::search::part;
+use super::search::{State, part};
+use super::summary::NodeSummary;
 
-/// More steps than any recovery needs. It ends nodes that reply to each other for ever.
+/// More steps than any recovery needs. It stops nodes that reply to each other forever.
 const MAX_STEPS: usize = 5_000;
 
 /// More heartbeats than a leader needs to notice any lost message.
 const ROUNDS_TO_CATCH_UP: usize = 15;
 
-/// The nodes of one state, and their messages from now on.
-struct Cluster<'a, 'l> {
-    cache: &'a mut Cache<'l>,
-    nodes: [u32; MAX_NODES],
-    many: usize,
-    wire: VecDeque<u32>,
-    steps: Vec<Action>,
+/// How often each survivor campaigns in a row, in each round. Strict turns are not enough without
+/// pre-vote: a voter that does not know the candidate raises its own term unnoticed, and has then
+/// always voted for itself in the term for which the candidate asks.
+const CAMPAIGNS_IN_A_ROW: [usize; 5] = [1, 1, 1, 3, 3];
+
+/// A dead end or a broken property, and the steps that lead to it.
+type Failure = (String, Vec<Action>);
+
+/// Checks that all nodes of this state make progress, and that each set of survivors does.
+/// `settled` has the names of everything that has passed before.
+pub(super) fn check(
+    cache: &mut Cache<'_>,
+    state: &State,
+    settled: &[Mutex<NameSet>],
+) -> Result<(), Failure> {
+    if !cache.interner.is_built_in {
+        return recovers(cache, state.nodes, settled);
+    }
+    // Many states differ only in their messages, and so have the same sets of survivors.
+    let nodes = cache.name_of_nodes(&state.nodes[..cache.interner.order.nodes]);
+    let commit = cache.history(state.history).value.committed.len();
+    let name = canonical_name::names(&(nodes, commit), &[IDENTITY])[0];
+    if !locked(&settled[part(name)]).contains(name) {
+        recovers(cache, state.nodes, settled)?;
+        for survivors in survivors::sets(cache, state) {
+            recovers_with(cache, state.nodes, survivors, settled)?;
+        }
+        locked(&settled[part(name)]).insert(name);
+    }
+    Ok(())
 }
 
-/// Checks that these nodes can continue without the messages in transit. `settled` has the
-/// combinations that were checked before.
+/// Checks that these nodes can continue without the messages in transit, if all of them run.
+/// `settled` has the combinations that were checked before.
 ///
 /// # Errors
 /// The dead end or the broken property, and the steps that lead to it.
@@ -43,50 +77,63 @@ pub fn recovers(
     nodes: [u32; MAX_NODES],
     settled: &[Mutex<NameSet>],
 ) -> Result<(), (String, Vec<Action>)> {
+    let all = NodeSet::first(cache.interner.order.nodes);
+    recovers_with(cache, nodes, all, settled)
+}
+
+fn recovers_with(
+    cache: &mut Cache<'_>,
+    nodes: [u32; MAX_NODES],
+    survivors: NodeSet,
+    settled: &[Mutex<NameSet>],
+) -> Result<(), Failure> {
     if cache.interner.setup.is_some_and(|setup| setup.has_clock()) {
-        // The clock stops at its last moment, so a promise may never end.
         return Ok(());
     }
-    let many = cache.interner.order.nodes;
     let mut cluster = Cluster {
         cache,
         nodes,
-        many,
+        survivors,
         wire: VecDeque::new(),
         steps: Vec::new(),
     };
-    let gone_on = cluster.go_on(settled);
-    gone_on.map_err(|wrong| (wrong, cluster.steps))
+    let recovered = cluster.recover(settled);
+    recovered.map_err(|wrong| (wrong, cluster.steps))
+}
+
+/// The nodes of one state, and their messages from now on.
+struct Cluster<'a, 'l> {
+    cache: &'a mut Cache<'l>,
+    nodes: [u32; MAX_NODES],
+    survivors: NodeSet,
+    wire: VecDeque<u32>,
+    steps: Vec<Action>,
 }
 
 impl Cluster<'_, '_> {
-    fn go_on(&mut self, settled: &[Mutex<NameSet>]) -> Result<(), String> {
+    fn recover(&mut self, settled: &[Mutex<NameSet>]) -> Result<(), String> {
         let known = |name: u128| locked(&settled[part(name)]).contains(name);
         let mut passed = vec![self.name()];
         if known(passed[0]) {
             return Ok(());
         }
-        (0..self.many).try_for_each(|nth| self.settle(nth))?;
+        let survivors = self.survivors;
+        survivors.iter().try_for_each(|nth| self.settle(nth))?;
         self.wire.clear();
-        let mut turn = 0;
-        while !self.has_gone_on()? {
-            let nth = turn % self.many;
-            if turn == 3 * self.many {
-                return Err(
-                    "a dead end: without further faults, no node can become leader and commit"
-                        .into(),
-                );
-            }
-            if self.cache.node(self.nodes[nth]).value.campaigns {
-                self.act(nth, Event::Campaign)?;
-                self.deliver()?;
+        let round = |times| survivors.iter().flat_map(move |nth| vec![nth; times]);
+        let mut turns = CAMPAIGNS_IN_A_ROW.into_iter().flat_map(round);
+        while !self.commits_a_command()? {
+            let Some(nth) = turns.next() else {
+                return Err(self.dead_end("no node can become leader and commit"));
+            };
+            if self.node(nth).campaigns {
+                self.run(nth, Event::Campaign)?;
                 let name = self.name();
                 if known(name) {
                     break;
                 }
                 passed.push(name);
             }
-            turn += 1;
         }
         for name in passed {
             locked(&settled[part(name)]).insert(name);
@@ -94,20 +141,80 @@ impl Cluster<'_, '_> {
         Ok(())
     }
 
-    fn name(&self) -> u128 {
-        self.cache.name_of_nodes(&self.nodes[..self.many])
+    /// Whether a leader exists that accepts a new command and commits it. Nodes with a setup must
+    /// also all catch up with that leader.
+    fn commits_a_command(&mut self) -> Result<bool, String> {
+        let leaders = self.survivors.iter().filter(|&nth| self.node(nth).leads);
+        let Some(leader) = leaders.max_by_key(|&nth| self.node(nth).term) else {
+            return Ok(false);
+        };
+        // A leader accepts no command until it has given up a failed leadership transfer.
+        if self.node(leader).transfers {
+            self.run(leader, Event::GiveUp)?;
+        } else {
+            self.run(leader, Event::Beat)?;
+        }
+        let command = self.node(leader).last() + 1;
+        self.run(leader, Event::Propose)?;
+        if self.node(leader).last() < command {
+            return Ok(false);
+        }
+        let is_committed = |leader: &NodeSummary| leader.commit == leader.last();
+        for _ in 0..=ROUNDS_TO_CATCH_UP {
+            self.run(leader, Event::Beat)?;
+            if !self.node(leader).leads {
+                return Ok(false);
+            }
+            let waits = self.cache.interner.setup.is_some() && self.a_survivor_lags(leader);
+            if is_committed(self.node(leader)) && !waits {
+                return Ok(true);
+            }
+        }
+        if is_committed(self.node(leader)) {
+            return Err(self.dead_end("a follower never catches up"));
+        }
+        Ok(false)
+    }
+
+    fn a_survivor_lags(&self, leader: usize) -> bool {
+        let followers = self.node(leader).machine.raft.followers(NOW);
+        let lagging = followers.iter().filter(|(_, follower)| follower.lag > 0);
+        let lagging = NodeSet::of(lagging.map(|(&id, _)| id));
+        self.survivors.iter().any(|nth| lagging.contains(nth))
+    }
+
+    /// Runs an event, and delivers messages until none is left.
+    fn run(&mut self, nth: usize, event: Event) -> Result<(), String> {
+        self.act(nth, event)?;
+        self.settle(nth)?;
+        while let Some(message) = self.wire.pop_front() {
+            let summary = &self.cache.message(message).value;
+            // The clock does not advance. Only vote requests arrive late, so that the last contact
+            // with a leader is always long before them.
+            let (to, late) = (summary.to, summary.asks_for_vote);
+            if self.survivors.contains(to) {
+                self.act(to, Event::Receive(message, late))?;
+                self.settle(to)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Finishes the work of a node's disk and threads, which no longer take time.
+    fn settle(&mut self, nth: usize) -> Result<(), String> {
+        while let Some(event) = self.node(nth).unfinished() {
+            self.act(nth, event)?;
+        }
+        Ok(())
     }
 
     fn act(&mut self, nth: usize, event: Event) -> Result<(), String> {
         let node = nth as u8;
         self.steps.push(Action { node, event });
         if self.steps.len() > MAX_STEPS {
-            return Err(
-                "a dead end: without further faults, the nodes never stop exchanging messages"
-                    .into(),
-            );
+            return Err(self.dead_end("the nodes never stop exchanging messages"));
         }
-        let number = self.cache.step(self.nodes[nth], event);
+        let number = self.cache.recovery_step(self.nodes[nth], event);
         let outcome = self.cache.outcome(number);
         if let Some(broken) = &outcome.broken {
             return Err(broken.clone());
@@ -117,66 +224,24 @@ impl Cluster<'_, '_> {
         Ok(())
     }
 
-    /// Disks and threads no longer take time.
-    fn settle(&mut self, nth: usize) -> Result<(), String> {
-        while let Some(event) = self.cache.node(self.nodes[nth]).value.unfinished() {
-            self.act(nth, event)?;
-        }
-        Ok(())
+    fn node(&self, nth: usize) -> &NodeSummary {
+        &self.cache.node(self.nodes[nth]).value
     }
 
-    fn deliver(&mut self) -> Result<(), String> {
-        (0..self.many).try_for_each(|nth| self.settle(nth))?;
-        while let Some(message) = self.wire.pop_front() {
-            let nth = self.cache.message(message).value.to;
-            // The last contact with a leader was long ago.
-            self.act(nth, Event::Receive(message, true))?;
-            self.settle(nth)?;
-        }
-        Ok(())
+    /// The name of the survivors. It includes their IDs, so it also says which nodes are down.
+    fn name(&self) -> u128 {
+        let nodes = Vec::from_iter(self.survivors.iter().map(|nth| self.nodes[nth]));
+        self.cache.name_of_nodes(&nodes)
     }
 
-    /// Whether a leader exists that can commit.
-    fn has_gone_on(&mut self) -> Result<bool, String> {
-        let node = |nth: usize| &self.cache.node(self.nodes[nth]).value;
-        let leaders = (0..self.many).filter(|&nth| node(nth).leads);
-        let Some(nth) = leaders.max_by_key(|&nth| node(nth).term) else {
-            return Ok(false);
-        };
-        // Give up a transfer that failed.
-        let transfers = node(nth).transfers;
-        let first = if transfers && !self.cache.interner.order.check_quorum {
-            Event::GiveUp
-        } else {
-            Event::Beat
-        };
-        for event in [first, Event::Propose, Event::Beat] {
-            self.act(nth, event)?;
-            self.deliver()?;
+    fn dead_end(&self, what: &str) -> String {
+        let down =
+            (0..self.cache.interner.order.nodes).filter(|&nth| !self.survivors.contains(nth));
+        let down = Vec::from_iter(down.map(|nth| format!("node {}", nth + 1)));
+        let message = format!("a dead end: without further faults, {what}");
+        if down.is_empty() {
+            return message;
         }
-        let leader = &self.cache.node(self.nodes[nth]).value;
-        let end = leader.machine.raft.log().last();
-        let commits = leader.leads && leader.commit == end.index && end.term == leader.term;
-        if commits && self.cache.interner.setup.is_some() {
-            self.catch_up(nth)?;
-        }
-        Ok(commits)
-    }
-
-    /// Checks that all followers of this leader receive its whole log.
-    fn catch_up(&mut self, leader: usize) -> Result<(), String> {
-        for _ in 0..ROUNDS_TO_CATCH_UP {
-            let raft = &self.cache.node(self.nodes[leader]).value.machine.raft;
-            if raft
-                .followers(NOW)
-                .values()
-                .all(|follower| follower.lag == 0)
-            {
-                return Ok(());
-            }
-            self.act(leader, Event::Beat)?;
-            self.deliver()?;
-        }
-        Err("a dead end: without further faults, a follower never catches up".into())
+        format!("{message}, with {} down", down.join(" and "))
     }
 }

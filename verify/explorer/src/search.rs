@@ -354,7 +354,7 @@ impl<'a> Worker<'a> {
         let mut actions = std::mem::take(&mut self.actions);
         self.cache.actions(state, &mut actions);
         let sums = self.cache.sums(state);
-        if let Err((wrong, steps)) = recovery::recovers(&mut self.cache, state.nodes, settled) {
+        if let Err((wrong, steps)) = recovery::check(&mut self.cache, state, settled) {
             self.end = Some((number, 0, steps, End::Broken(wrong)));
         }
         for (nth, &action) in (1..).zip(&actions) {

@@ -9,14 +9,14 @@ use crate::event::Event::{self, Beat, Campaign, Propose, Read, Snapshot, Transfe
 use crate::setup::Move::{self, Delay, Exchange, Lose, On};
 use crate::setup::Setup;
 
-const THREE: Order = Order {
+pub(super) const THREE: Order = Order {
     pre_vote: true,
     check_quorum: true,
     snapshot_files: true,
     ..Order::of(3)
 };
 
-const BASE: Setup = Setup {
+pub(super) const BASE: Setup = Setup {
     order: THREE,
     opening: &[FOUND],
     absent: &[],
@@ -53,7 +53,7 @@ const HEARTBEAT: &[Move] = &[On(0, Beat), WITHOUT_THIRD];
 /// The third node refuses it, and what it lacks is on its way.
 const REFUSE: &[Move] = &[Exchange(&[2]), Exchange(&[0])];
 
-fn add(nth: u64) -> Change {
+pub(super) fn add(nth: u64) -> Change {
     Change::AddLearner {
         id: node(nth),
         address: String::new(),
