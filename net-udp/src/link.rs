@@ -181,7 +181,7 @@ impl Link {
             unknown,
             sending,
             is_old,
-            ref mut backlog,
+            ref mut queue_summary,
         }) = destination
         else {
             mine().for_each(|message| self.not_sent(message, &"no known address of the receiver"));
@@ -207,7 +207,7 @@ impl Link {
                 self.send_whole(outside, message, unknown);
             }
             // Entries must not overtake the ones before them.
-            let follows = backlog.holds_back(message);
+            let follows = queue_summary.holds_back(message);
             if !follows && frame.push(message).is_ok() {
                 continue;
             }
@@ -219,7 +219,7 @@ impl Link {
                 self.send_whole(outside, message, address);
                 continue;
             }
-            backlog.add(message);
+            queue_summary.add(message);
             let message = message.clone();
             self.enter(outside, "queue a long message", |state| {
                 state.long.add(address, message);

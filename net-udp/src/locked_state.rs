@@ -29,7 +29,7 @@ use crate::socket::Datagrams;
 use backup::OpenBackup;
 use long_messages::LongMessages;
 use lookups::Lookups;
-use node_queue::Backlog;
+use node_queue::QueueSummary;
 use reply_addresses::ReplyAddresses;
 use requests::{RequestId, Requests};
 
@@ -66,7 +66,7 @@ pub(crate) struct Destination {
     pub(crate) sending: Sending,
     /// Whether the node receives only whole messages.
     pub(crate) is_old: bool,
-    pub(crate) backlog: Backlog,
+    pub(crate) queue_summary: QueueSummary,
 }
 
 /// The threads that wait.
@@ -129,7 +129,7 @@ impl TransportState {
             unknown: self.addresses.unknown_source(id),
             sending,
             is_old: self.old_nodes.contains(now, id),
-            backlog: self.long.backlog(id, mine),
+            queue_summary: self.long.queue_summary(id, mine),
         })
     }
 

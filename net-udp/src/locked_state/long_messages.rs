@@ -11,7 +11,7 @@ use biglock::{Message, NodeId, Time};
 use bytes::Bytes;
 
 use super::long_replies::LongReplies;
-use super::node_queue::{Backlog, Queue};
+use super::node_queue::{Queue, QueueSummary};
 use super::reply_addresses::Origin;
 use super::requests::RequestId;
 use crate::codec::{NO_NODE, Part};
@@ -87,15 +87,15 @@ impl LongMessages {
     }
 
     /// The state of the queue to a node before these messages are sent to it.
-    pub(crate) fn backlog<'a>(
+    pub(crate) fn queue_summary<'a>(
         &mut self,
         to: NodeId,
         messages: impl Iterator<Item = &'a Message>,
-    ) -> Backlog {
+    ) -> QueueSummary {
         let Some(queue) = self.to.get_mut(&To::Node(to)) else {
-            return Backlog::default();
+            return QueueSummary::default();
         };
-        queue.backlog(messages)
+        queue.summary(messages)
     }
 
     pub(crate) fn is_idle(&self) -> bool {

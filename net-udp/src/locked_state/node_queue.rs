@@ -60,14 +60,14 @@ type TermAndRound = (Term, u64);
 /// A summary of a [`Queue`], taken under the lock. A sending thread uses it to decide, without the
 /// lock, which of its messages may bypass the queue.
 #[derive(Default)]
-pub(crate) struct Backlog {
+pub(crate) struct QueueSummary {
     is_busy: bool,
     /// The log index just before the first entry in the queue.
     before: Option<u64>,
     round: Option<TermAndRound>,
 }
 
-impl Backlog {
+impl QueueSummary {
     /// Whether `message` must go through the queue. Call this for each message in sending order.
     ///
     /// An empty AppendEntries can be a heartbeat or a loss check. The first one in each round is
@@ -114,11 +114,14 @@ impl Queue {
 
     /// Returns a summary of the queue as it is before `messages` are sent, and records their
     /// heartbeat round for the next call.
-    pub(super) fn backlog<'a>(&mut self, messages: impl Iterator<Item = &'a Message>) -> Backlog {
+    pub(super) fn summary<'a>(
+        &mut self,
+        messages: impl Iterator<Item = &'a Message>,
+    ) -> QueueSummary {
         let round = self.round;
         self.round = round.max(messages.filter_map(heartbeat_round).max());
         let mut queued = self.current.iter().chain(&self.waiting);
-        Backlog {
+        QueueSummary {
             is_busy: self.is_busy(),
             before: queued.find_map(entries).map(|(before, _)| before),
             round,
