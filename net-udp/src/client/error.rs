@@ -20,7 +20,7 @@ pub enum ClientError {
     /// The configuration is invalid. Nothing was sent.
     #[error("invalid client configuration: {0}")]
     Config(String),
-    /// The system did not provide a socket. Nothing was sent.
+    /// The socket could not be opened. Nothing was sent.
     #[error("cannot open a UDP socket: {0}")]
     Socket(#[source] io::Error),
     /// There was no final answer in time.
@@ -33,32 +33,33 @@ pub enum ClientError {
         /// Whether the cluster may have executed the request, or may still execute it.
         may_have_run: bool,
     },
-    /// The session has expired: the cluster ended it early (there were too many sessions, or their
-    /// replies took too much memory) or lost its data, or this machine was suspended for longer
-    /// than the session's [`patience`](crate::ClientConfig::patience). The command **may have run**
-    /// before that. It cannot run later, and the next call opens a new session.
+    /// The session has expired. Either the cluster evicted it (because there were too many
+    /// sessions, or their replies took too much memory), the cluster lost its data, or this machine
+    /// was suspended for longer than the [session timeout](crate::ClientConfig::patience). The
+    /// command **may have run** before that. It cannot run later, and the next call opens a new
+    /// session.
     #[error(
         "the client's session has expired: the command may have run before; \
          check the state before you repeat it"
     )]
     SessionExpired,
-    /// The command is longer than the cluster accepts.
+    /// The command is larger than the cluster accepts.
     #[error(
         "the command has {size} bytes, but at most {limit} are accepted: {}{}",
         remedy(*.limit, "divide it into several commands"),
         if *.may_have_run { " (it may have run on a node with a higher limit)" } else { "" }
     )]
     TooLarge {
-        /// The length of the command, in bytes; for a [`KvClient`](crate::KvClient), that of the
-        /// key and the values together.
+        /// The size of the command, in bytes. For a [`KvClient`](crate::KvClient), the combined
+        /// size of the key and the values.
         size: u64,
-        /// The highest length that fits, in bytes.
+        /// The maximum size, in bytes.
         limit: u64,
         /// Whether the cluster may have executed the command, or may still execute it: it was sent
         /// more than once, and another node may have a higher limit.
         may_have_run: bool,
     },
-    /// The request was executed, but its answer is longer than the node can send.
+    /// The request was executed, but its reply is larger than the node can send.
     #[error(
         "the request was executed, but its answer of {size} bytes is longer than the node can \
          send: {}",
@@ -68,13 +69,14 @@ pub enum ClientError {
         /// The length of the answer, in bytes.
         size: u64,
     },
-    /// The cluster refused the request, and its purpose is not already fulfilled.
+    /// The cluster refused the request. A change that is already in effect counts as success
+    /// instead.
     #[error(transparent)]
     Refused(#[from] Refused),
     /// The address of this node is unknown. Nothing was sent to it.
     #[error("the address of {0} is unknown: add it to the servers of the client")]
     UnknownServer(NodeId),
-    /// This machine found no IP address for a host name, and knows no other. Nothing was sent.
+    /// A host name could not be resolved, and the client has no other address. Nothing was sent.
     #[error("cannot resolve {name}: check the name and the resolver of this machine: {source}")]
     Unresolved {
         /// The host name.
@@ -90,7 +92,7 @@ pub enum ClientError {
         /// The current members.
         members: BTreeSet<NodeId>,
     },
-    /// The answer does not match the request. The nodes may have another state machine.
+    /// The reply does not match the request. The nodes may be running a different state machine.
     #[error(
         "unexpected answer from a node: check that the client is made for its state machine ({0})"
     )]
@@ -98,7 +100,7 @@ pub enum ClientError {
     /// The node that answered runs a release without this feature. Nothing was changed.
     #[error("a node runs an earlier release, which does not know {0}: upgrade every node")]
     Unsupported(&'static str),
-    /// The reader of the node panicked. The node serves on, and no other node was asked.
+    /// The node's reader panicked. The node keeps running, and the client did not retry elsewhere.
     #[error("{0}")]
     ReaderPanicked(String),
     /// The node could not take or continue a backup.
@@ -201,17 +203,17 @@ pub enum LastResponse {
     Undecided(NodeId),
     /// This node was removed from the cluster.
     Removed(NodeId),
-    /// Too little time was left to send the request, as after a wait in the queue of a pool.
+    /// Too little time was left to send the request, for example after waiting in a pool's queue.
     NotSent,
-    /// The node at this address belongs to another cluster, or still joins that of the client. No
-    /// other node responded to the request.
+    /// The node at this address belongs to another cluster, or is still joining the client's
+    /// cluster. No other node responded to the request.
     OtherCluster(SocketAddr),
-    /// This node had the request shortly before the timeout, and had not finished it. If a command
-    /// cannot have run, that was the request for its session.
+    /// This node was still processing the request shortly before the timeout. For a command whose
+    /// `may_have_run` is false, this refers to the request that opens the session.
     Working(NodeId),
-    /// The request is long, and this node was still receiving it.
+    /// This node was still receiving the fragments of a large request.
     RequestInTransit(NodeId),
-    /// This node was still sending a long answer.
+    /// This node was still sending the fragments of a large reply.
     AnswerInTransit(NodeId),
 }
 

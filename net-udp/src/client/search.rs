@@ -1,21 +1,34 @@
-//! Decides to which node a request is sent, and when. A plain value without sockets and clocks.
+//! The client's retry policy: which node gets a request, and when. It is a sans-I/O state machine.
+//! Replies and the current time are passed in, and it returns the [`Step`]s to take.
 //!
-//! 1. The request follows a named leader at once, but returns to a node only if that names itself.
-//! 2. After a refusal or a closed port, a request for any node goes to the next one, if that is
-//!    untried. For the leader, all others get a [query](crate::codec::leader_query), which they
-//!    answer again when the leader changes. So timeouts only make up for losses and older nodes.
-//! 3. At a timeout, the request goes to the named leader. Without one, it stays at a node that is
-//!    busy or may still reply, and otherwise goes to the next one.
-//! 4. A request for any node also leaves one that ignores a query, is busy, or stalls.
-//! 5. A query replaces a long request while its node may still reply, or no leader is known.
-//! 6. While the leader is missed, a timeout also queries the others: first all, then one in turn.
-//! 7. The time between two timeouts grows with the time that the search has taken. While an
-//!    answer arrives, only the pauses between its parts count.
-//! 8. A request for any node stays with the sender of the [preferred answer](super::answers). If
-//!    that is too slow, the others get the request in turn: each twice, because it may be lost.
-//! 9. A slow leader gets fewer datagrams. If earlier replies were slow, a short request stays there
-//!    beyond its first timeout. If the leader outlasts a failover, the waits double further,
-//!    up to a tenth of the call's timeout.
+//! Writes need the leader, while any node can serve a read; see [`Target`]. Each transmission of
+//! the request is an *attempt* (a `copy` in the code). A [*query*](crate::codec::leader_query) is a
+//! small datagram that asks a node whether it has the request and, if not, who the leader is. The
+//! node answers a query again when the leader changes. So the client learns of a failover without
+//! polling, and the retry timer only has to cover lost datagrams and nodes of older releases.
+//!
+//! 1. **Redirects.** When a reply names the leader, the request goes there at once. If that node
+//!    has already been tried, the hint may be stale, so it is followed at once only if it comes
+//!    from that node itself.
+//! 2. **Refusals.** After a refusal or a closed port, a request that any node can serve goes to the
+//!    next node, unless that one has been tried. For a request that needs the leader, the client
+//!    queries all other nodes instead.
+//! 3. **Retries.** When the retry timer fires, the request goes to the named leader. If there is
+//!    none, the request stays with a node that is busy or may still reply, and otherwise moves on.
+//! 4. **Reads move on sooner.** A request that any node can serve also leaves a node that ignores a
+//!    query, is busy, or makes no progress.
+//! 5. **Fragmented requests** are expensive to resend. While their node may still reply, or no
+//!    leader is known, the client sends a query instead of a retry.
+//! 6. **A silent leader** may have failed, so each retry also queries the other nodes: all of them
+//!    the first time, then one at a time.
+//! 7. **Backoff.** The retry interval grows with the elapsed time. While a fragmented reply is
+//!    arriving, only the gaps between its fragments can raise it beyond [`DOUBLING_LIMIT`].
+//! 8. **Slow replies.** A request that any node can serve stays with the sender of the [preferred
+//!    reply](super::answers). If that reply is too slow, the request also goes to the other nodes
+//!    in turn, up to twice each because an attempt may be lost.
+//! 9. **A slow leader** may be overloaded, so it gets fewer datagrams. If earlier replies were
+//!    slow, a small request stays with it past the first retry. If it remains the leader for longer
+//!    than a failover takes, the interval keeps doubling, up to a tenth of the call's timeout.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,19 +39,20 @@ use super::error::LastResponse;
 use crate::codec::{Outcome, Refused};
 use crate::round_trip::{LONGEST, SHORTEST, UNMEASURED};
 
-/// The time between two timeouts doubles up to this limit. Later it is a quarter of the time that
-/// the search has taken.
+/// The retry interval doubles up to this limit. It grows further once a quarter of the elapsed time
+/// exceeds the limit.
 const DOUBLING_LIMIT: Duration = Duration::from_millis(160);
 
-/// With the default timeouts, no node names a failed leader for this long.
+/// With the default timeouts, a failover is over within this time. A node that is named as the
+/// leader for longer than this has probably not failed.
 const FAILOVER: Duration = Duration::from_millis(750);
 
 /// A leader that seems slow may only be unreachable for a moment. So the backoff for a slow leader
 /// leaves time for about this many retries within the call's timeout.
 const SLOW_LEADER_RETRIES: u32 = 10;
 
-/// How often a request follows a named leader between two timeouts. Nodes may contradict each
-/// other for a while.
+/// The maximum number of redirects to follow between two retry timeouts. It stops a redirect loop
+/// while the nodes disagree about the leader.
 const MAX_HOPS: u32 = 4;
 
 /// The node that must process a request.
@@ -71,20 +85,20 @@ pub(super) enum Step {
     TryOtherAddress(NodeId),
 }
 
-/// What is known about the latest copy of the request.
+/// What is known about the latest attempt, and the node that it went to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CopyState {
-    /// Its node has sent nothing since the latest timeout.
+    /// The node has sent nothing since the attempt or the latest retry timeout.
     Unknown,
-    /// Its node has answered a query since the latest timeout.
+    /// The node is alive: it has answered a query since the latest retry timeout.
     NodeRuns,
-    /// Its node has shown since the latest timeout that it processes the request.
+    /// Since the latest retry timeout, the node has confirmed that it is processing the request.
     InProgress,
-    /// Its node may accept it later.
+    /// The node has turned the request down for now, but may accept a retry.
     Busy,
-    /// Its node cannot process it.
+    /// The node cannot process the request.
     Refused,
-    /// The port of its node is closed.
+    /// The node's port is closed.
     Closed,
 }
 
@@ -92,13 +106,14 @@ enum CopyState {
 #[derive(Clone, Copy)]
 pub(super) struct RequestInfo {
     pub(super) target: Target,
-    /// The time within which a reply usually arrives.
+    /// The initial retry interval: the time within which a reply usually arrives.
     pub(super) timeout: Duration,
     /// The configured timeout of the whole call.
     pub(super) call_timeout: Duration,
-    /// If the request is sent in fragments, the time that a node may need for its bytes.
+    /// `Some` if the request is fragmented, with the extra time that a node may need to process it.
+    /// It also becomes `Some` when a fragmented reply begins to arrive.
     pub(super) long: Option<Duration>,
-    /// From 1 to 1.5. It stretches all times, so that clients do not repeat at the same moment.
+    /// A random factor from 1 to 1.5 for all retry intervals, so that clients do not retry in step.
     pub(super) jitter: f64,
 }
 
@@ -107,14 +122,15 @@ pub(super) struct Search {
     info: RequestInfo,
     nodes: BTreeSet<NodeId>,
     begun: Time,
-    /// The node that is believed to have the latest copy, or gets it with the next steps.
+    /// The node that is believed to have the latest attempt, or is about to get it.
     current: NodeId,
     state: CopyState,
-    /// Until this time, silence is no reason to send a long message again or to give up the node.
+    /// The end of the grace period. Until then, silence alone is no reason to resend a fragmented
+    /// request, or to give up on the current node.
     grace_end: Time,
-    /// The next timeout.
+    /// The next retry timeout.
     due: Time,
-    /// The leader according to the latest answer, and since when all answers have named it.
+    /// The leader according to the latest reply, and since when all replies have named that node.
     named_leader: Option<NodeId>,
     named_since: Time,
     tried: BTreeSet<NodeId>,
@@ -123,14 +139,14 @@ pub(super) struct Search {
     last_queried: Option<NodeId>,
     /// All nodes that this search has queried. The client also sends queries for other purposes.
     all_queried: BTreeSet<NodeId>,
-    /// The number of copies that were sent because an answer was too slow.
+    /// The number of extra attempts made because a reply was arriving too slowly (rule 8).
     extra_copies: usize,
-    /// The sender and the time of the latest part of an answer.
+    /// The sender and arrival time of the latest fragment of a reply.
     latest_part: Option<(NodeId, Time)>,
-    /// The longest time between two parts in a row from one sender, in the whole call. A shorter
-    /// silence is no sign that a sender has failed.
+    /// The longest gap so far between two consecutive fragments from one sender. A shorter silence
+    /// does not suggest that a sender has failed.
     longest_sender_gap: Duration,
-    /// How often the request has followed a named leader since the latest timeout.
+    /// The number of redirects followed since the latest retry timeout.
     hops: u32,
     /// Whether the call has begun its [last queries](super::records) before it times out.
     is_near_deadline: bool,
@@ -138,7 +154,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Begins at the node `first`.
+    /// Starts a search whose first attempt goes to the node `first`.
     pub(super) fn new(
         now: Time,
         info: RequestInfo,
@@ -188,7 +204,7 @@ impl Search {
         self.begun
     }
 
-    /// Whether an answer of this node counts.
+    /// Whether a reply from this node is acceptable for the request's target.
     pub(super) fn accepts(&self, from: NodeId) -> bool {
         !matches!(self.info.target, Target::Only(id) if id != from)
     }
@@ -201,19 +217,20 @@ impl Search {
         self.current
     }
 
-    /// Whether the time of a request with so many copies shows how long the cluster usually takes.
+    /// Whether this call, after `sent` attempts, is a fair sample of the cluster's response time.
+    /// It is not if it had to look for another node, was refused, or involved fragments.
     pub(super) fn is_typical(&self, sent: u32) -> bool {
         let has_searched = self.tried.len() != 1 || sent > 1 && self.searches_by_queries();
         !has_searched && !self.is_long() && self.is_open()
     }
 
-    /// Replaces the nodes that have an address.
+    /// Updates the set of nodes whose addresses are known.
     pub(super) fn set_nodes(&mut self, nodes: impl Iterator<Item = NodeId>) {
         self.nodes = nodes.collect();
         self.named_leader = self.named_leader.filter(|id| self.nodes.contains(id));
     }
 
-    /// The latest copy has reached this node, and not the one for which it was meant.
+    /// The latest attempt has reached node `id` instead of the node expected at that address.
     pub(super) fn on_other_node(&mut self, now: Time, id: NodeId) {
         if self.info.target.only().is_some() {
             return self.leave(now, CopyState::Refused);
@@ -236,14 +253,14 @@ impl Search {
         self.send_to(now, self.current);
     }
 
-    /// A part of a long message has arrived, of the request or of its reply. The timeout restarts.
+    /// A fragmented request or reply has made progress. Restarts the retry timer.
     pub(super) fn on_progress(&mut self, now: Time) {
         self.info.long.get_or_insert_default();
         self.grace_end = self.grace_end.max(self.grace_end_from(now));
         self.due = now + self.interval(now, self.info.timeout);
     }
 
-    /// A part of this node's answer has arrived, which postpones the next timeout (rule 7).
+    /// A fragment of this node's reply has arrived, which postpones the next retry (rule 7).
     pub(super) fn on_part_of_answer(&mut self, now: Time, from: NodeId) {
         if let Some((sender, at)) = self.latest_part.replace((from, now))
             && sender == from
@@ -253,7 +270,8 @@ impl Search {
         self.on_progress(now);
     }
 
-    /// The client prefers the answer of this node. Returns whether the search moves there.
+    /// The client has chosen this node's reply (rule 8). Returns whether it becomes the current
+    /// node.
     pub(super) fn follow_sender(&mut self, id: NodeId) -> bool {
         let follows = self.info.target == Target::Any && self.nodes.contains(&id);
         if follows {
@@ -262,7 +280,7 @@ impl Search {
         follows
     }
 
-    /// The answer of this node would not arrive in time (rule 8).
+    /// This node's reply is arriving too slowly to meet the call's deadline (rule 8).
     pub(super) fn on_slow_sender(&mut self, now: Time, id: NodeId) {
         let others = self.nodes.iter().filter(|other| **other != id);
         if self.info.target == Target::Any
@@ -285,14 +303,14 @@ impl Search {
             return;
         }
         if is_new {
-            // Earlier queries may have found the process still running.
+            // Query all nodes again: the earlier queries may date from before the process died.
             self.last_queried = None;
         }
         self.leave(now, CopyState::Closed);
     }
 
-    /// A node has answered the request, or a query. The answer is [not final](is_final). Returns
-    /// the refusal that would explain a timeout, if the answer is one.
+    /// Handles a reply that is [not final](is_final), either to the request or, if `to_query` is
+    /// set, to a query. If the reply is a refusal, returns it for the call's timeout error.
     pub(super) fn on_answer(
         &mut self,
         now: Time,
@@ -301,8 +319,8 @@ impl Search {
         to_query: bool,
     ) -> Option<LastResponse> {
         self.closed.remove(&from);
-        // A node that has no leader, or another one, may still serve a request for any node.
-        // So its answer to a query of the binding or of the records must not move the search.
+        // `binding` and `records` send queries too. Replies to those must not redirect a request
+        // that needs no leader, because the node may serve it whatever it knows about the leader.
         if to_query && self.info.target != Target::Leader && !self.all_queried.contains(&from) {
             return None;
         }
@@ -352,7 +370,7 @@ impl Search {
         // the request was probably lost, and near the deadline the retry timer may fire too late.
         let is_lost = from == leader && self.is_near_deadline && !self.is_long();
         let has_request = leader == self.current && self.is_open() && !is_lost;
-        // A node that has failed this request counts again if it states itself that it leads.
+        // Go back to a node that was already tried only if it claims the leadership itself.
         let may_lead = from == leader || !self.tried.contains(&leader);
         if self.named_leader.is_some() && !has_request && may_lead && self.hops < MAX_HOPS {
             self.hops += 1;
@@ -365,7 +383,7 @@ impl Search {
         (from != leader).then_some(LastResponse::SilentLeader { from, leader })
     }
 
-    /// Repeats the request, to the same node or to another one.
+    /// Handles a retry timeout: retries at the same node or at another one, and may send queries.
     pub(super) fn on_timeout(&mut self, now: Time) {
         self.hops = 0;
         let (may_reply, misses_leader) = (self.may_reply(now), self.misses_leader());
@@ -386,7 +404,7 @@ impl Search {
         }
     }
 
-    /// The node for the request after a timeout (rules 3 and 4).
+    /// The node to try after a retry timeout (rules 3 and 4).
     fn next_node(&self, now: Time) -> NodeId {
         match (self.info.target, self.named_leader) {
             (Target::Only(id), _) | (Target::Leader, Some(id)) => id,
@@ -398,7 +416,8 @@ impl Search {
         }
     }
 
-    /// Asks the current node again (rule 5). It drops a copy of a request that it has.
+    /// Stays with the current node. A small request is resent, which is harmless because the node
+    /// drops duplicates. For a fragmented request, only a query is sent (rule 5).
     fn keep_waiting(&mut self, now: Time) {
         self.state = CopyState::Unknown;
         self.due = now + self.interval(now, self.info.timeout);
@@ -412,7 +431,7 @@ impl Search {
         }
     }
 
-    /// Queries all other nodes, or else the next one in turn (rule 6).
+    /// Queries all other nodes the first time, and one node in turn after that (rule 6).
     fn query_others(&mut self) {
         if self.last_queried.is_none() {
             return self.query_all();
@@ -434,7 +453,7 @@ impl Search {
         self.info.long.is_some()
     }
 
-    /// Whether it is worth waiting for the reply to the latest copy.
+    /// Whether it is still worth waiting for a reply to the latest attempt.
     fn may_reply(&self, now: Time) -> bool {
         self.state == CopyState::InProgress || self.is_open() && now < self.grace_end
     }
@@ -445,7 +464,8 @@ impl Search {
             && !self.is_long()
     }
 
-    /// Whether the current node answers queries but serves no read, as with a hung disk.
+    /// Whether the current node is busy, or has still not served the request a second after the
+    /// grace period. A node with a hung disk, for example, answers queries but serves no reads.
     fn stalls(&self, now: Time) -> bool {
         self.state == CopyState::Busy || now >= self.grace_end + LONGEST
     }
@@ -456,13 +476,13 @@ impl Search {
             && self.named_leader.is_none()
     }
 
-    /// Whether the supposed leader gives no sign that it has the request.
+    /// Whether the presumed leader has given no sign of having received the request.
     fn misses_leader(&self) -> bool {
         let has_request = matches!(self.state, CopyState::Busy | CopyState::InProgress);
         self.info.target == Target::Leader && !has_request && !self.awaits_election()
     }
 
-    /// Whether the latest copy may still get a final answer.
+    /// Whether the latest attempt may still get a final reply.
     fn is_open(&self) -> bool {
         matches!(
             self.state,
@@ -495,7 +515,7 @@ impl Search {
         self.steps.push(Step::Query(id));
     }
 
-    /// Sends a query to all other nodes. The successor of the leader is among them.
+    /// Queries all other nodes, except those with a closed port. The next leader is among them.
     fn query_all(&mut self) {
         self.last_queried = Some(self.current);
         let others = self.nodes.difference(&self.closed);
@@ -503,19 +523,19 @@ impl Search {
         self.steps.extend(others.copied().map(Step::Query));
     }
 
-    /// The next node in turn.
+    /// The node after `id`, in round-robin order.
     pub(super) fn after(&self, id: NodeId) -> NodeId {
         let later = self.nodes.iter().filter(|&&other| other > id);
         later.chain(&self.nodes).next().copied().unwrap_or(id)
     }
 
-    /// Shortens the timeout after a refusal, because no reply is on its way.
+    /// Brings the next retry forward after a refusal, because there is no reply to wait for.
     fn retry_soon(&mut self, now: Time) {
         self.due = self.due.min(now + self.interval(now, SHORTEST));
     }
 
-    /// The time until the next timeout. It is as long as the search has taken so far, so the number
-    /// of datagrams grows with the logarithm of an outage (rule 7).
+    /// The time until the next retry (rules 7 and 9). At first it equals the elapsed time, which
+    /// makes the backoff exponential. The limits keep the client quick to notice a recovery.
     fn interval(&self, now: Time, at_least: Duration) -> Duration {
         let taken = now.since(self.begun);
         let silence = self.latest_part.map_or(taken, |(_, at)| now.since(at));
@@ -530,19 +550,22 @@ impl Search {
         wait.mul_f64(self.info.jitter)
     }
 
-    /// Whether the other nodes get only queries at the first timeout, and no copy (rule 9).
+    /// Whether earlier replies were so slow that the first retry stays with the presumed leader,
+    /// and the other nodes only get queries (rule 9).
     fn searches_by_queries(&self) -> bool {
         let was_slow = self.info.target == Target::Leader && self.info.timeout > UNMEASURED;
         was_slow && self.nodes.len() > 1 && !self.is_long()
     }
 
-    /// Whether a short request waits at a node that has led for longer than a failover (rule 9).
+    /// Whether a small request is waiting at a node that has been named as the leader for longer
+    /// than a failover takes (rule 9).
     fn has_slow_leader(&self, now: Time) -> bool {
         let is_at_leader = self.named_leader == Some(self.current) && self.is_open();
         is_at_leader && now.since(self.named_since) >= FAILOVER && !self.is_long()
     }
 
-    /// The grace for a long message includes two timeouts, so that the node can answer a query.
+    /// The end of a grace period that starts now. For a fragmented message, it spans two retry
+    /// intervals plus the processing time, so that the node has a chance to answer a query.
     fn grace_end_from(&self, now: Time) -> Time {
         if self.searches_by_queries() {
             return now + self.info.timeout * 2;
