@@ -115,7 +115,7 @@ fn a_count_of_one_is_singular() {
     for words in [
         "over 1 kill:",
         "2 writes of 1 client were",
-        "1 read meanwhile",
+        "1 read during",
         "1 request had",
     ] {
         assert!(verdict.contains(words), "{words:?} is not in {verdict}");
