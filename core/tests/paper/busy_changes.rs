@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use biglock::raft::{Change, ChangeRefused, Position, ProposalRefused};
+use biglock::raft::{Change, ChangeRefused, Position, ProposalRefused, StepContext};
 use biglock::{Message, NodeId, Time};
 use biglock_doubles::cluster::{Cluster, command};
 
@@ -148,6 +148,14 @@ impl BusyCluster {
         self.cluster.raft(1).followers(self.cluster.now)[&LEARNER].lag
     }
 
+    fn would_promote(&self) -> bool {
+        let (now, random) = (self.cluster.now, 0);
+        let mut leader = self.cluster.raft(1).clone();
+        let promoted =
+            leader.change_members(StepContext { now, random }, &Change::Promote(LEARNER));
+        promoted.is_ok()
+    }
+
     fn promote(&mut self) -> Result<Position, ChangeRefused> {
         try_change(&mut self.cluster, 1, &Change::Promote(LEARNER))
     }
@@ -155,16 +163,19 @@ impl BusyCluster {
 
 #[test]
 fn a_learner_that_lacks_only_entries_in_flight_is_promoted() {
-    let mut rejected = loads();
-    rejected.retain(|&load| {
+    for load in loads() {
         let mut busy = BusyCluster::start(load);
-        let is_ready = (0..load.learner_rtt_ms).any(|_| {
+        // A caller's wait may end at any moment of a round trip.
+        let rejections = (0..load.learner_rtt_ms).filter(|_| {
             busy.run(1);
-            busy.is_ready()
+            !busy.would_promote()
         });
-        !is_ready || busy.promote().is_err()
-    });
-    assert!(rejected.is_empty(), "{rejected:?}");
+        let rejections = rejections.count() as u64;
+        // At this load, flow control holds back over 1,000 entries for a part of each round trip.
+        let is_throttled = (load.commands_per_ms, load.learner_rtt_ms) == (50, 60);
+        let allowed = u64::from(is_throttled) * load.learner_rtt_ms / 2;
+        assert!(rejections <= allowed, "{load:?}: {rejections}");
+    }
 }
 
 /// This also holds while the commit index stands still because node 2 is cut off.
@@ -206,4 +217,25 @@ fn after_a_burst_the_caller_waits_for_the_reply_of_the_learner() {
     busy.load.commands_per_ms = 0;
     busy.run(4);
     assert!(busy.is_ready());
+}
+
+/// The reply to an earlier command arrives while the burst is still in flight.
+#[test]
+fn a_caller_waits_for_a_learner_that_is_slow_to_write_a_burst() {
+    let mut busy = BusyCluster::start(Load {
+        voters: 1,
+        commands_per_ms: 1,
+        voter_rtt_ms: 0,
+        learner_rtt_ms: 4,
+    });
+    busy.load.commands_per_ms = 2000;
+    busy.run(1);
+    (busy.load.commands_per_ms, busy.cluster.stuck) = (0, Some(3));
+    for _ in 0..20 {
+        assert!(!busy.is_ready());
+        busy.run(1);
+    }
+    busy.cluster.release(3);
+    busy.run(20);
+    assert!(busy.is_ready() && busy.would_promote());
 }

@@ -161,11 +161,10 @@ impl Raft {
             return BTreeMap::new();
         };
         let writes = |id| self.is_live(id, leading.now) && self.keeps_up(id, leading.now);
-        // Entries in flight are excused only at the moment of a reply. Otherwise a burst of new
-        // commands would end a caller's wait, and be overdue when the caller tries the promotion.
-        let heard = |id| self.follower(id).map(|learner| learner.heard);
-        let just_heard = |id| heard(id).filter(|&heard| heard == leading.now);
-        let is_ready = |id| writes(id) && self.has_caught_up(leading, id, just_heard(id));
+        // Entries in flight count as lag here. Otherwise a caller could stop waiting during a burst
+        // of commands, which would be overdue by the time it tries the promotion. Under constant
+        // load, the caller waits for its full timeout instead, and then promotes the learner.
+        let is_ready = |id| writes(id) && self.has_caught_up(leading, id, None);
         let learners = self.members().learners();
         learners.map(|id| (id, is_ready(id))).collect()
     }
