@@ -39,6 +39,9 @@ use reply::OpenRequest;
 /// The maximum number of pending requests. Further ones are answered with [`Outcome::Busy`].
 const MAX_PENDING: usize = 65_536;
 
+/// Further places for the requests that may end an outage; see [`pending_limit`].
+const RESERVE: usize = 1024;
+
 /// Reads the state machine for a client; see [`with_reader`](crate::UdpTransport::with_reader).
 pub(crate) type Reader = Arc<dyn Fn(&[u8]) -> Joined + Send + Sync>;
 
@@ -86,13 +89,15 @@ impl Server {
     }
 
     /// Starts to process a request, without blocking. A session request is only added to the batch
-    /// for [`propose`](Server::propose).
+    /// for [`propose`](Server::propose). `is_subject_queued` marks a [query](leader_query) about a
+    /// request that is still in the receiver's backlog.
     pub(crate) fn handle(
         &mut self,
         outside: &mut Outside,
         ClientRequest { client, xid, ask }: ClientRequest<AnyAsk>,
         from: Origin,
         long_reply: bool,
+        is_subject_queued: bool,
     ) {
         self.link.counts.client_requests.add(1);
         let (xid, is_admitted) = match ClusterTag::read(client, xid) {
@@ -110,7 +115,8 @@ impl Server {
                 state.long.permit_handshake(from.sender);
             }
             let pending = &mut state.requests.pending;
-            let has_subject = subject.is_some_and(|xid| pending.contains(&(client, xid)));
+            let has_subject =
+                is_subject_queued || subject.is_some_and(|xid| pending.contains(&(client, xid)));
             let count = pending.len();
             (count, !is_answered && pending.insert(id), has_subject)
         });
@@ -139,7 +145,7 @@ impl Server {
         }
         let started = match ask {
             _ if subject.is_some() => return self.answer_query(outside, &open, has_subject),
-            _ if pending >= MAX_PENDING => Err(Outcome::Busy),
+            _ if pending >= pending_limit(&ask) => Err(Outcome::Busy),
             AnyAsk::Session(request) => return self.batch.push((request, open)),
             AnyAsk::Read(question) => {
                 match self.reader.clone() {
@@ -386,6 +392,18 @@ impl Server {
             let node = link.id.0;
             tracing::debug!(target: RECEIVER, node, asker = %from, %error, "{what} not sent");
         }
+    }
+}
+
+/// If a hung follower stops all commits, pending writes can take every place. An operator must
+/// still be able to list the members, and to remove, demote or move one.
+fn pending_limit(ask: &AnyAsk) -> usize {
+    match ask {
+        AnyAsk::Change(Change::Remove(_) | Change::Demote(_))
+        | AnyAsk::ForceChange(Change::Remove(_) | Change::Demote(_))
+        | AnyAsk::Move { .. }
+        | AnyAsk::Members => MAX_PENDING + RESERVE,
+        _ => MAX_PENDING,
     }
 }
 

@@ -39,15 +39,15 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
         own: None,
     };
     let mut outside = Outside::claim("test");
-    let mut handle = |client, xid| {
-        let ask = AnyAsk::Transfer(NodeId(2));
+    let mut handle = |client, xid, ask| {
         let request = ClientRequest { client, xid, ask };
-        server.handle(&mut outside, request, at, false);
+        server.handle(&mut outside, request, at, false, false);
         assert!(
             server.batch.is_empty(),
-            "a transfer is not a session request"
+            "none of these is a session request"
         );
     };
+    let transfer = || AnyAsk::Transfer(NodeId(2));
     let receive = || {
         let mut buffer = [0; 2000];
         let length = client.recv(&mut buffer).unwrap();
@@ -56,11 +56,11 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
     };
     // A pending request is neither processed again nor answered.
     pending(&link, |all| all.insert((7, 1)));
-    handle(7, 1);
+    handle(7, 1, transfer());
     // The same number of another client is another request. This one is answered immediately, and
     // then no longer pending.
-    handle(8, 1);
-    handle(8, 2);
+    handle(8, 1, transfer());
+    handle(8, 2, transfer());
     let no_leader = || Outcome::NotLeader { leader: None };
     assert_eq!([receive(), receive()], [(1, no_leader()), (2, no_leader())]);
     assert_eq!(pending(&link, |all| all.len()), 1);
@@ -68,10 +68,32 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
     pending(&link, |all| {
         all.extend((0..MAX_PENDING as u64).map(|xid| (9, xid)))
     });
-    handle(8, 3);
+    handle(8, 3, transfer());
     assert_eq!(receive(), (3, Outcome::Busy));
+
+    // The requests that may end an outage have a reserve, which is limited too.
+    let (id, address) = (NodeId(2), String::from("127.0.0.1:1"));
+    let removal = || AnyAsk::Change(Change::Remove(id));
+    for (ask, expected) in [
+        (removal(), no_leader()),
+        (AnyAsk::ForceChange(Change::Demote(id)), no_leader()),
+        (AnyAsk::Move { id, address }, no_leader()),
+        (AnyAsk::Change(Change::Promote(id)), Outcome::Busy),
+    ] {
+        handle(8, 3, ask);
+        assert_eq!(receive(), (3, expected));
+    }
+    // The list of members is a read, which waits for a leader.
+    handle(10, 1, AnyAsk::Members);
+    assert!(pending(&link, |all| all.contains(&(10, 1))));
+    pending(&link, |all| {
+        all.extend((0..2 * MAX_PENDING as u64).map(|xid| (9, xid)))
+    });
+    handle(8, 3, removal());
+    assert_eq!(receive(), (3, Outcome::Busy));
+
     pending(&link, |all| all.retain(|(client, _)| *client != 9));
-    handle(8, 4);
+    handle(8, 4, transfer());
     assert_eq!(receive(), (4, no_leader()));
 
     // A request is not processed again while its long reply is on its way.
@@ -79,8 +101,8 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
     link.enter(&mut Outside::caller(), "test", |state| {
         assert!(state.long.reply(Time::ZERO, (at, (8, 5)), &content));
     });
-    handle(8, 5);
-    handle(8, 6);
+    handle(8, 5, transfer());
+    handle(8, 6, transfer());
     assert_eq!(receive(), (6, no_leader()));
     node.shutdown().unwrap();
 }

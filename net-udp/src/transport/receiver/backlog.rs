@@ -78,6 +78,14 @@ impl Backlog {
         self.queue.len()
     }
 
+    /// Whether `arrival` is a query about a fragmented request in this queue.
+    pub(crate) fn has_fragmented_subject(&self, arrival: &Arrival) -> bool {
+        let (client, xid) = arrival.id();
+        let subject = leader_query::subject(xid, &arrival.request.ask);
+        let place = subject.and_then(|xid| self.places.get(&(client, xid)));
+        place.is_some_and(|place| self.queue[place].1.is_fragmented)
+    }
+
     /// Adds a request if it fits. A retry takes the place of the queued request. A fragmented
     /// request that does not fit is returned, and the caller must serve it at once.
     #[must_use]

@@ -31,7 +31,10 @@ impl Overload {
 
 impl Receiver {
     pub(super) fn serve_or_queue(&mut self, outside: &mut Outside, arrival: Arrival) {
-        if self.overload.has_backlog() || self.overload.in_a_row == MAX_IN_A_ROW {
+        if self.overload.backlog.has_fragmented_subject(&arrival) {
+            // If this query had to wait too, its client would upload the whole request again.
+            self.serve(outside, arrival);
+        } else if self.overload.has_backlog() || self.overload.in_a_row == MAX_IN_A_ROW {
             if let Some(overtaking) = self.overload.backlog.push(self.link.now(), arrival) {
                 self.serve(outside, overtaking);
             }
@@ -91,6 +94,8 @@ impl Receiver {
     fn serve(&mut self, outside: &mut Outside, arrival: Arrival) {
         // A request may call user code, which must not delay a reply to the leader.
         self.deliver_entries(outside);
-        (self.server).handle(outside, arrival.request, arrival.from, arrival.long_reply);
+        let is_subject_queued = self.overload.backlog.has_fragmented_subject(&arrival);
+        let (request, from, long_reply) = (arrival.request, arrival.from, arrival.long_reply);
+        (self.server).handle(outside, request, from, long_reply, is_subject_queued);
     }
 }

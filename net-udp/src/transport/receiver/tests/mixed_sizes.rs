@@ -8,7 +8,8 @@ use std::mem::take;
 use biglock::SessionRequest;
 
 use super::*;
-use crate::codec::{AnyAsk, ClientRequest, SAFE_DATAGRAM};
+use crate::codec::cluster_tag::mark;
+use crate::codec::{AnyAsk, ClientRequest, Outcome, SAFE_DATAGRAM, leader_query};
 
 /// The writers of 100 bytes. They are enough to keep the backlog from emptying.
 const SMALL_WRITERS: usize = 640;
@@ -35,7 +36,10 @@ impl Writer {
         });
         let xid = self.begun;
         let request = ClientRequest { client, xid, ask };
-        let route = (SocketAddr::new(peer().ip(), 1000 + client as u16), OWN);
+        let route = (
+            SocketAddr::new(peer().ip(), 1000 + (client % 1000) as u16),
+            OWN,
+        );
         if let Ok(whole) = codec::encode_client_request(&mut [0; SAFE_DATAGRAM], CLUSTER, &request)
         {
             return fake.arrive(whole.into(), route);
@@ -116,5 +120,46 @@ fn only_small_requests_are_dropped_for_their_age() {
         let [small, large] = run(2, size, Duration::from_millis(20));
         assert!(failed_calls(&small) > 0, "{size} B");
         assert_eq!(failed_calls(&large), 0, "{size} B");
+    }
+}
+
+/// Without that answer, the client would upload its value again.
+#[test]
+fn only_a_query_about_a_queued_fragmented_request_is_answered_at_once() {
+    for client in [999, mark(999)] {
+        for (size, subject, is_answered) in
+            [(100_000, 1, true), (100_000, 5, false), (100, 1, false)]
+        {
+            let (fake, _transport, mut receiver) = start(Vec::new());
+            let outside = &mut Outside::caller();
+            let leader = message(2, 1, biglock_doubles::cluster::heartbeat());
+            fake.node().unwrap().receive(outside, leader);
+            for other in 0..900 {
+                Writer::default().begin_call(other, &fake);
+            }
+            let mut writer = Writer {
+                size,
+                ..Writer::default()
+            };
+            writer.begin_call(client, &fake);
+            let (query, buffer) = (
+                leader_query::request(client, subject),
+                &mut [0; SAFE_DATAGRAM],
+            );
+            let query = codec::encode_client_request(buffer, CLUSTER, &query).unwrap();
+            fake.arrive(query.into(), (peer(), OWN));
+            while fake.unread() > 0 {
+                assert!(receiver.turn(outside));
+            }
+            assert!(receiver.overload.has_backlog());
+            let sent = take(&mut fake.0.lock().unwrap().contents);
+            let replies = sent
+                .iter()
+                .flat_map(|it| codec::decode_client_reply(it, CLUSTER));
+            let own = replies.filter(|(_, reply)| reply.client == client);
+            let outcomes = Vec::from_iter(own.map(|(_, reply)| reply.outcome));
+            let expected = Vec::from_iter(is_answered.then_some(Outcome::Busy));
+            assert_eq!(outcomes, expected, "{size} B, request {subject}");
+        }
     }
 }
