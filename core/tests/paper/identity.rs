@@ -557,7 +557,7 @@ fn a_late_conflict_expels_no_follower() {
     assert_eq!(folders[&NodeId(3)], Some(StorageId(30)));
 }
 
-fn addressed(cluster: u64, folder: u64, request: Body) -> Body {
+pub fn addressed(cluster: u64, folder: u64, request: Body) -> Body {
     let to = ExpectedIdentity {
         cluster: Some(ClusterId(cluster)),
         folder: Some(StorageId(folder)),

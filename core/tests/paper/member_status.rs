@@ -8,9 +8,9 @@ use biglock::node::{NodeState, NodeThreads, Responder};
 use biglock::raft::{BadChange, Change, ChangeRefused, Raft};
 use biglock::{Clock, MemoryStorage, NoLeader, NodeId, Outside, ReadError, Time};
 use biglock_doubles::HookedTransport;
-use biglock_doubles::cluster::{Cluster, HEARTBEAT, MAX, protected};
+use biglock_doubles::cluster::{Cluster, HEARTBEAT, MAX, append, protected};
 
-use crate::identity::folder;
+use crate::identity::{addressed, folder};
 use crate::section_6_membership::{add, change, cluster_with, try_change};
 
 const NODE: NodeId = NodeId(3);
@@ -163,6 +163,45 @@ fn a_joined_leader_that_removes_itself_reports_it() {
     assert_eq!(report(cluster.raft(3), cluster.now), Report::Removed);
 }
 
+/// The leader appends further entries, which node 3 never receives.
+#[test]
+fn a_member_that_restarts_during_its_removal_reports_it() {
+    for kind in KINDS {
+        for has_storage_ids in [false, true] {
+            // Whether a heartbeat precedes the commit, and how many missing entries it reveals.
+            for probe in [None, Some(0), Some(1)] {
+                let mut cluster = start(Some(kind), has_storage_ids);
+                cluster.stuck = Some(2);
+                let removal = change(&mut cluster, 1, &Change::Remove(NODE));
+                cluster.deliver_all();
+                cluster.propose(1, b"later");
+                cluster.deliver_without(&[3]);
+                cluster.restart(3);
+                let log = cluster.log(1);
+                let mut send_heartbeat = |prev: u64, commit: u64| {
+                    let mut body = append(&log[..prev as usize], &[], commit);
+                    if has_storage_ids {
+                        body = addressed(10, 30, body);
+                    }
+                    cluster.inject(3, 1, 1, body);
+                };
+                if let Some(missing) = probe {
+                    send_heartbeat(removal + missing, removal - 1);
+                }
+                send_heartbeat(removal, removal + 1);
+                Event::CutOff.happen(&mut cluster);
+                // Otherwise it could be a new node that replays the removal of its predecessor.
+                let can_know = has_storage_ids || kind == Kind::InitialVoter || probe == Some(0);
+                assert_eq!(
+                    report(cluster.raft(3), cluster.now) == Report::Removed,
+                    can_know,
+                    "{kind:?}, storage IDs: {has_storage_ids}, probe: {probe:?}"
+                );
+            }
+        }
+    }
+}
+
 /// How an empty node 3 joins.
 #[derive(Clone, Copy, Debug)]
 struct Join {
@@ -263,6 +302,49 @@ fn a_joining_node_does_not_report_a_removal() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// Node 3 receives one message after another, until it has the leader's whole log.
+fn assert_joins_without_removal(cluster: &mut Cluster, cell: &str) {
+    let has_joined = (0..100).any(|_| {
+        receive(cluster, 1);
+        assert!(!cluster.raft(3).is_removed(), "{cell}");
+        cluster.end(3) == cluster.end(1)
+    });
+    assert!(has_joined, "{cell}");
+}
+
+/// A heartbeat during a snapshot transfer does not show how long the leader's log is.
+#[test]
+fn a_node_that_restarts_before_its_addition_is_committed_reports_no_removal() {
+    for has_storage_ids in [false, true] {
+        for messages in 0..6 {
+            let mut cluster = start(None, has_storage_ids);
+            cluster.snapshot(1, 1000);
+            cluster.stuck = Some(2);
+            change(&mut cluster, 1, &add(3));
+            receive(&mut cluster, messages);
+            cluster.restart(3);
+            cluster.lose(|message| message.to == NODE);
+            let cell = format!("storage IDs: {has_storage_ids}, after {messages} messages");
+            assert_joins_without_removal(&mut cluster, &cell);
+        }
+    }
+}
+
+#[test]
+fn an_empty_node_that_is_removed_and_added_again_reports_no_removal() {
+    for has_storage_ids in [false, true] {
+        let mut cluster = start(None, has_storage_ids);
+        change(&mut cluster, 1, &add(3));
+        receive(&mut cluster, 1);
+        assert_eq!((cluster.leader(3), cluster.end(3)), (Some(1), 0));
+        Event::CutOff.happen(&mut cluster);
+        Event::IsRemoved.happen(&mut cluster);
+        cluster.snapshot(1, 10);
+        commit(&mut cluster, 1, &add(3));
+        assert_joins_without_removal(&mut cluster, &format!("storage IDs: {has_storage_ids}"));
+    }
 }
 
 /// A learner that never started gets `CatchingUp`, although waiting does not help it.

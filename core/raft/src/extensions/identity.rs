@@ -346,6 +346,14 @@ impl Raft {
         known.map_or(!self.knows_registry(), |known| known != own)
     }
 
+    /// Whether the committed registry lists this node's data directory, which proves that this
+    /// node, and not just an earlier one with its ID, has been a member.
+    pub(super) fn is_own_directory_registered(&self) -> bool {
+        let committed = self.ext.identities.committed.as_ref();
+        let registered = committed.and_then(|(_, registry)| registry.folder(self.id()));
+        registered.is_some() && registered == self.folder()
+    }
+
     /// Whether the latest registration of this node's ID in the log is for another data directory,
     /// and so for an earlier member with that ID.
     pub(super) fn log_names_predecessor(&self) -> bool {

@@ -18,37 +18,62 @@ const LONG_PAUSE: u32 = 100;
 /// Tells this node's removal apart from the configurations that precede its addition.
 #[derive(Clone, Default)]
 pub(super) struct JoinProgress {
-    /// How far the leader's log reached, according to the first AppendEntries since the start. A
-    /// leader replicates only to nodes that were added, so the addition is not after this position.
-    target: Option<Position>,
-    /// Whether there is other evidence that this node was added. It counts until there is a target.
+    /// Set by the first AppendEntries since the start.
+    target: Option<JoinTarget>,
+    /// Whether the node's own data shows that it was added.
     was_added: bool,
+}
+
+/// The state of a leader's log at a time when this node had already been added.
+#[derive(Clone, Copy, Default)]
+struct JoinTarget {
+    /// The log reached at least this far.
+    end: Position,
+    /// The leader's commit index. It stops replicating to a node once that node's removal is
+    /// committed, so a removal of this node comes after this index.
+    commit: u64,
 }
 
 impl Raft {
     /// Whether this node was removed from its cluster, according to its log or to the voters.
     ///
-    /// A removal can go unreported: on a learner that missed it, and on a node that joined, and
-    /// restarted after compacting its own removal into a snapshot.
+    /// A removal can go unreported: on a learner that missed it, and on a joined node that
+    /// restarted after compacting its own removal into a snapshot. If a joined node's storage has
+    /// no ID, a restart during the removal can have the same effect.
     pub fn is_removed(&self) -> bool {
-        self.membership.reported_removed
-            || (self.removed_since(self.id()).is_some() && self.is_past_addition())
+        let since = self.removed_since(self.id());
+        self.membership.reported_removed || since.is_some_and(|since| self.follows_addition(since))
     }
 
-    /// Whether the log is known to reach the point at which this node became a member.
-    fn is_past_addition(&self) -> bool {
-        let join = &self.membership.join.0;
-        match join.target {
-            Some(target) => self.log.last() >= target,
-            None => join.was_added || !self.settings.members.is_empty(),
+    /// Whether the latest configuration, which dates from the index `since`, is known to be newer
+    /// than this node's addition.
+    fn follows_addition(&self, since: u64) -> bool {
+        match self.membership.join.0.target {
+            Some(target) => since > target.commit && self.log.last() >= target.end,
+            None => self.has_been_member(),
         }
     }
 
-    /// Records that the log of the current leader reaches at least to `index`.
-    pub(crate) fn record_join_target(&mut self, index: u64) {
-        let term = self.term();
-        let join = &mut self.membership.join.0;
-        join.target.get_or_insert(Position { term, index });
+    fn has_been_member(&self) -> bool {
+        self.membership.join.0.was_added || !self.settings.members.is_empty()
+    }
+
+    /// Records what the first AppendEntries shows of the leader's log. While this node's log is
+    /// empty, later messages count too, because the operator may have abandoned the first attempt
+    /// to add the node.
+    pub(crate) fn record_join_target(&mut self, prev_index: u64, leader_commit: u64) {
+        let (known, is_empty) = (self.membership.join.0.target, self.log.last().index == 0);
+        if known.is_some() && !is_empty {
+            return;
+        }
+        let mut target = known.unwrap_or_default();
+        // A member that has merely restarted is already past its addition.
+        if is_empty || !self.has_been_member() || self.removed_since(self.id()).is_some() {
+            let (term, index) = (self.term(), prev_index);
+            target.end = target.end.max(Position { term, index });
+            target.commit = target.commit.max(leader_commit);
+        }
+        self.membership.join.0.target = Some(target);
     }
 
     /// Trusts a configuration in the log that includes this node's ID to mean this node, and not an

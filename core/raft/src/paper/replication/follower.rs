@@ -26,7 +26,7 @@ impl Raft {
         leader_commit: u64,
         beat: HeartbeatRound,
     ) {
-        self.record_join_target(prev.index.max(leader_commit));
+        self.record_join_target(prev.index, leader_commit);
         let beat = self.record_leader_contact(at, from, beat);
         if let Some(conflict) = self.find_conflict(prev) {
             if self.backlog_is_full() {
