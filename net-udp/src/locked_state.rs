@@ -75,7 +75,7 @@ pub(crate) struct Destination {
 pub enum WaiterKind {
     /// It pauses after an error of the socket.
     Receiver,
-    /// It waits for long messages, their timeouts, and the time of a lookup.
+    /// It waits for large messages, their timeouts, and the time of a lookup.
     Sender,
     /// It waits for a question.
     ProcessChecks,
@@ -169,7 +169,7 @@ impl TransportState {
         &mut self.requests.pending
     }
 
-    /// Whether no long message is being sent, and no request waits for its reply.
+    /// Whether no large message is being sent, and no request waits for its reply.
     pub fn is_idle(&self) -> bool {
         self.long.is_idle() && self.requests.pending.is_empty()
     }

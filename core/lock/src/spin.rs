@@ -95,8 +95,8 @@ impl Backoff {
     }
 }
 
-/// Polls for an event at least once, and for a moment if a processor is idle. Returns `None` if
-/// the event has not happened yet. The caller then sleeps until it has.
+/// Polls for an event at least once, and for a moment if a CPU is idle. Returns `None` if the event
+/// has not happened yet. The caller then sleeps until it has.
 pub fn spin_wait<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
     let mut found = event();
     if found.is_none()

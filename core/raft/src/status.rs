@@ -1,4 +1,4 @@
-//! How far replication and the transfers of snapshots are, for the status of a node.
+//! The progress of replication and snapshot transfers, for a node's status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use crate::{NodeId, ProgressState, Raft};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FollowerProgress {
-    /// The highest index up to which its log is known to equal the leader's, durably.
+    /// The highest index known to be durably replicated on the member (matchIndex).
     pub matched: u64,
-    /// The number of entries that it lacks.
+    /// How many entries it is behind the leader.
     pub lag: u64,
     /// The time since its last reply. `None` if it has not replied to this leader yet.
     #[serde(
@@ -22,11 +22,11 @@ pub struct FollowerProgress {
         with = "biglock_base::time::optional_micros"
     )]
     pub last_contact: Option<Duration>,
-    /// The snapshot that it receives.
+    /// The snapshot that it is receiving.
     pub snapshot: Option<SnapshotProgress>,
 }
 
-/// A snapshot on its way from one node to another.
+/// The progress of a snapshot transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SnapshotProgress {
@@ -66,7 +66,7 @@ impl Raft {
         progress.collect()
     }
 
-    /// The snapshot that this node receives.
+    /// The snapshot that this node is receiving.
     pub fn snapshot_received(&self) -> Option<SnapshotProgress> {
         let incoming = self.snapshots.incoming.as_ref()?;
         let (received, length) = (incoming.written, incoming.partial.head.length);

@@ -21,7 +21,7 @@ pub enum StartError {
     /// The storage could not be read, or a new one could not be written.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The storage belongs to a cluster with other members. Nothing was changed.
+    /// The storage belongs to a cluster with different members. Nothing was changed.
     #[error(transparent)]
     OtherMembers(#[from] OtherMembers),
     /// The transport could not start.
@@ -30,7 +30,7 @@ pub enum StartError {
     /// The system could not create a thread.
     #[error("the system cannot create a thread: {0}")]
     Thread(io::Error),
-    /// The state that the state machine has on disk cannot be read, or does not fit the log.
+    /// The state machine's on-disk state cannot be read, or is inconsistent with the log.
     #[error(transparent)]
     Resume(#[from] ResumeError),
 }
@@ -50,9 +50,10 @@ pub enum Stopped {
     /// machine that took the snapshot.
     #[error("the node stopped because its state machine could not read a snapshot: {0}")]
     StateMachine(RestoreError),
-    /// Code that the node called without the lock panicked: the storage, the transport, the state
-    /// machine, or the subscriber of the log. What was written, sent or applied is unknown, so the
-    /// node retries nothing. For a state machine, the text has the entry and the panic's message.
+    /// Code that the node calls outside its lock panicked: the storage, the transport, the state
+    /// machine, or the log subscriber. The node cannot tell what was written, sent or applied, so
+    /// it retries nothing. For a state machine, the error text includes the entry and the panic
+    /// message.
     #[error("the node stopped because thread {thread} panicked {}", panics::cause(.thread))]
     Panicked {
         /// The thread that panicked.
@@ -67,21 +68,21 @@ pub enum Stopped {
         /// The critical section that violated it.
         section: &'static str,
     },
-    /// Its state machine returned an error. No caller has got a reply from the failed batch. Remove
-    /// the cause and start the node again: it continues with that batch.
+    /// Its state machine returned an error. No caller has received a reply from the failed batch.
+    /// Fix the cause and restart the node, which resumes with that batch.
     #[error("the node stopped because its state machine {0}")]
     StateMachineFailed(#[source] StateMachineError),
-    /// A requested snapshot found no room. **The node still runs.** Only
-    /// [`Node::snapshot`](crate::Node::snapshot) returns this.
+    /// There was not enough disk space for a requested snapshot. **The node is still running.**
+    /// Only [`Node::snapshot`](crate::Node::snapshot) returns this.
     #[error("the node abandoned the snapshot, and continues: {0}")]
     SnapshotAbandoned(StorageError),
 }
 
-/// The error of a wait.
+/// Why a wait failed.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum WaitError {
-    /// The time was up.
+    /// The timeout expired.
     #[error("timed out")]
     TimedOut,
     /// The node stopped.
@@ -89,8 +90,7 @@ pub enum WaitError {
     Stopped(#[from] Stopped),
 }
 
-/// The error of a proposal that was not made. The command is in no log, and can be proposed again
-/// on any node.
+/// Why a proposal was rejected. The command is not in any log, so it is safe to retry on any node.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ProposeError {
@@ -103,10 +103,11 @@ pub enum ProposeError {
     /// The leader is transferring its leadership. Try again shortly.
     #[error("the leader is transferring its leadership; try again shortly")]
     Transferring,
-    /// Too many bytes wait to be committed and applied
+    /// Backpressure: too many bytes are waiting to be committed and applied
     /// ([`Config::max_unapplied_bytes`](crate::Config::max_unapplied_bytes)). Wait for the replies
-    /// to earlier proposals. Or a new leader does not know yet whether all members can receive such
-    /// a [long](crate::raft::LongMessages) command. Try again shortly.
+    /// to earlier proposals. A new leader also returns this for a
+    /// [large](crate::raft::LongMessages) command until it knows that all members can receive one.
+    /// In that case, retry shortly.
     #[error(
         "the node is busy: too many bytes wait to be committed and applied, or the members have \
          not confirmed yet that they receive long commands; try again shortly"
@@ -141,15 +142,15 @@ impl ProposeError {
     }
 }
 
-/// The error of a proposal that was made and has no reply.
+/// Why an accepted proposal ended without a reply.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum Undecided {
     /// Another entry was committed in its place. The command was not run, and will not be.
     #[error("another entry was committed in its place: it was not run, and can be proposed again")]
     Lost,
-    /// The outcome is unknown on this node: the command may have been run, may run later, or never.
-    /// Use a client session to send it again and have it run once.
+    /// This node does not know the outcome: the command may have run, may run later, or may never
+    /// run. Use a client session to retry a command without running it twice.
     #[error("this node cannot know whether it was run, or will be")]
     Unknown,
     /// The node stopped. Whether the command was or will be run is unknown.
@@ -157,7 +158,7 @@ pub enum Undecided {
     Stopped(Stopped),
 }
 
-/// The error of a read.
+/// Why a read failed.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ReadError {
@@ -208,14 +209,14 @@ pub enum ConfirmError {
     Stopped(#[from] Stopped),
 }
 
-/// The error of a leadership transfer.
+/// Why a leadership transfer failed.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum TransferError {
-    /// It did not begin.
+    /// The transfer did not start.
     #[error(transparent)]
     Refused(#[from] TransferRefused),
-    /// It was given up, or a third node was elected. This is the resulting leadership.
+    /// The transfer was aborted, or a third node was elected. Contains the resulting leadership.
     #[error("the leadership was not transferred: {}", outcome(.0))]
     Failed(Leadership),
     /// The node stopped.
@@ -230,17 +231,17 @@ fn outcome(Leadership { term, leader }: &Leadership) -> String {
     }
 }
 
-/// The error of a change of the members.
+/// Why a membership change failed.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ChangeError {
-    /// It did not begin.
+    /// The change did not start.
     #[error(transparent)]
     Refused(#[from] ChangeRefused),
-    /// It began, and its outcome is not known to be success.
+    /// The change started, but it was lost or its outcome is unknown.
     #[error("the change began, but {0}")]
     Undecided(#[from] Undecided),
-    /// The node stopped before it began.
+    /// The node stopped before the change started.
     #[error(transparent)]
     Stopped(#[from] Stopped),
 }

@@ -86,39 +86,38 @@ pub trait Transport: Send + Sync {
     /// If it cannot start. The node does not start then.
     fn start(&self, inbox: Inbox) -> Result<(), TransportError>;
 
-    /// Sends each message to the node that it names. Called from any thread. Drop what cannot be
-    /// sent: the protocol repeats it.
+    /// Sends each message to its destination node. Called from any thread. Drop any message that
+    /// cannot be sent: the protocol retransmits it.
     fn send(&self, outside: &Outside, messages: &[Message]);
 
-    /// The most bytes of entries, or of a snapshot, that one message may carry: the sum of
-    /// [`Entry::size`](crate::raft::Entry::size), or the length of a chunk. At least
+    /// The maximum bytes of entries or snapshot data in one message: the sum of
+    /// [`Entry::size`](crate::raft::Entry::size), or the length of a chunk. Must be at least
     /// [`MIN_PAYLOAD`](crate::node::MIN_PAYLOAD).
     fn max_payload(&self) -> usize;
 
-    /// The higher limits of a transport that can also carry messages longer than
-    /// [`max_payload`](Transport::max_payload). The nodes of earlier releases cannot receive such
-    /// messages, so these limits apply once all members [know](crate::raft::StateVersion) them.
-    /// Such a transport must send a long message again until it has arrived. `None` by default.
+    /// The higher limits of a transport that can also carry messages larger than
+    /// [`max_payload`](Transport::max_payload). Nodes of earlier releases cannot receive such
+    /// messages, so these limits apply once all members [support](crate::raft::StateVersion) them.
+    /// The transport must retransmit a large message until it arrives. `None` by default.
     ///
-    /// The leader sends data again only if the reply to a later message shows that it is missing.
-    /// So keep the order of the messages to a node, or drop those that would overtake. Only the
-    /// first AppendEntries without entries of each round, the heartbeat, should overtake.
+    /// The leader retransmits data only if the reply to a later message shows that it is missing.
+    /// So deliver the messages to each node in order, or drop those that would overtake. Only the
+    /// heartbeat (the first empty AppendEntries of each round) should overtake other messages.
     fn long_messages(&self) -> Option<LongMessages> {
         None
     }
 
-    /// The members of the cluster have changed: the node may send messages to these. Called from
-    /// any thread. The addresses are those of
-    /// [`Change::AddLearner`](crate::raft::Change::AddLearner) and
-    /// [`Node::move_member`](crate::Node::move_member). They are empty for the members with which
-    /// the cluster started, until they move.
+    /// Reports a membership change: the node may now send messages to these members. Called from
+    /// any thread. The addresses come from [`Change::AddLearner`](crate::raft::Change::AddLearner)
+    /// and [`Node::move_member`](crate::Node::move_member). An initial member's address is empty
+    /// until that member moves.
     ///
     /// Do not forget other addresses: the node also
     /// [replies to non-members](Transport#replies-to-non-members).
     fn members_changed(&self, _: &Outside, _members: &Members) {}
 
-    /// Checks an address before it is written to the log, where it stays: that of a new member, or
-    /// the new one of a member that moves. By default, every address is valid.
+    /// Validates the address of a new or moved member before it is permanently written to the log.
+    /// By default, every address is valid.
     ///
     /// # Errors
     /// Why no node could send to this address, and how to correct it.
@@ -126,16 +125,17 @@ pub trait Transport: Send + Sync {
         Ok(())
     }
 
-    /// Whether this transport can find out that the process of another node has ended. If so, the
-    /// node calls [`check_process`](Transport::check_process). `false` by default.
+    /// Whether this transport has a failure detector that can tell when another node's process has
+    /// exited. If so, the node calls [`check_process`](Transport::check_process). `false` by
+    /// default.
     fn checks_processes(&self) -> bool {
         false
     }
 
-    /// Finds out whether the process of a node has ended, without waiting for it. If it has, passes
-    /// `check` to [`Inbox::process_ended`]. Otherwise, or if that cannot be known, does nothing. A
-    /// follower calls this when a heartbeat of its leader is missing. So the cluster need not wait
-    /// for the election timeout.
+    /// Starts checking whether a node's process has exited, without waiting for the result. If it
+    /// has, pass `check` to [`Inbox::process_ended`]. Otherwise, or if in doubt, do nothing. A
+    /// follower calls this when it misses a heartbeat from its leader, so that failover need not
+    /// wait for the election timeout.
     fn check_process(&self, _: &Outside, _check: ProcessCheck) {}
 
     /// Stops delivering: joins the transport's threads and drops the inbox. Called once, when the
@@ -221,8 +221,8 @@ pub trait Receive: Any + Send + Sync {
     /// Stops the node, because one of its receiving threads panicked.
     fn receiver_panicked(&self);
 
-    /// Handles messages whose sender is not proven. Returns the number of dropped messages, and the
-    /// latest reason. By default it drops none.
+    /// Handles messages from an unverified sender. Returns the number of dropped messages, and the
+    /// reason for the last drop. By default it drops none.
     fn receive_unproven(
         &self,
         outside: &mut Outside,
@@ -260,7 +260,7 @@ impl Inbox {
         Inbox { receiver }
     }
 
-    /// Logs a warning if the node has another id than its transport.
+    /// Logs a warning if the node and its transport have different node IDs.
     #[doc(hidden)]
     pub fn check_transport_id(&self, outside: &Outside, id: NodeId) {
         if let Some(node) = self.real_node() {
@@ -268,7 +268,7 @@ impl Inbox {
         }
     }
 
-    /// The longest election timeout of the node.
+    /// The maximum election timeout of the node.
     #[doc(hidden)]
     pub fn election_timeout(&self) -> Option<Duration> {
         self.real_node()?.election_timeout
@@ -279,18 +279,18 @@ impl Inbox {
         (&*self.receiver as &dyn Any).downcast_ref()
     }
 
-    /// Delivers one message. The calling thread does all resulting work of the node: it runs the
-    /// handler with the lock held, then writes and sends without it, and returns when the answer is
+    /// Delivers one message. The calling thread does all the resulting work: it runs the handler
+    /// with the lock held, then writes and sends outside the lock, and returns once the reply is
     /// sent. Does nothing after the node has stopped.
     ///
-    /// **It may block** for a sync of the disk, if the message changes the term or the vote. So
-    /// async code calls it on a thread for blocking work.
+    /// **It may block** on an fsync if the message changes the term or the vote, so async code
+    /// should call it on a thread meant for blocking work.
     pub fn deliver(&self, outside: &mut Outside, message: Message) {
         self.receiver.receive(outside, message);
     }
 
-    /// Delivers several messages that arrived together. Appends among them share one write and one
-    /// answer. Keep their number small: no other thread gets the lock meanwhile.
+    /// Delivers several messages that arrived together. Their AppendEntries share one write and one
+    /// reply. Keep the batch small, because no other thread gets the lock meanwhile.
     pub fn deliver_all(&self, outside: &mut Outside, messages: Vec<Message>) {
         self.receiver.receive_all(outside, messages);
     }
@@ -302,8 +302,8 @@ impl Inbox {
         self.receiver.node().expect("only a node makes an inbox")
     }
 
-    /// As [`deliver_all`](Inbox::deliver_all), for messages whose sender is not proven. Drops those
-    /// that no correct node can have sent. Returns their number, and the latest reason.
+    /// Like [`deliver_all`](Inbox::deliver_all), but for an unverified sender. Drops messages that
+    /// no correct node could have sent. Returns their count, and the reason for the last drop.
     pub fn deliver_unproven(
         &self,
         outside: &mut Outside,
@@ -313,10 +313,9 @@ impl Inbox {
             .receive_unproven(outside, &mut messages.into_iter())
     }
 
-    /// Reports that the process of a node has ended, in answer to
-    /// [`Transport::check_process`]. A wrong report costs one
-    /// pre-vote at most, as long as the leader's reply to it takes at most twice as long as the
-    /// first reply of another voter.
+    /// Reports that a node's process has exited, in response to [`Transport::check_process`]. A
+    /// false positive costs at most one pre-vote, provided that the leader's reply to the pre-vote
+    /// takes at most twice as long as the first reply from another voter.
     pub fn process_ended(&self, outside: &mut Outside, check: ProcessCheck) {
         self.node().process_ended(outside, check);
     }

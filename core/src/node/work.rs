@@ -40,7 +40,7 @@ pub struct Work {
     pub removal: Option<bool>,
     /// Entries that left the log, to be freed.
     pub discarded: Vec<Entries>,
-    /// Nodes whose data folders do not fit to this one, for the log.
+    /// Nodes whose data directories do not fit to this one, for the log.
     pub mismatches: Vec<(NodeId, Mismatch)>,
     /// A question for the transport.
     pub process_check: Option<ProcessCheck>,

@@ -6,13 +6,13 @@
 //! | `log.next` | the next segment, [prepared](log::segment::Spare) while the log is busy |
 //! | `*.old` | a file that is no longer needed, and will be [freed](space::old_files) |
 //! | `snapshot-I-T.biglock` | a [snapshot] up to the entry with index I and term T |
-//! | `identity.biglock` | the [identity] of the folder and of its cluster |
+//! | `identity.biglock` | the [identity] of the directory and of its cluster |
 //! | `biglock.writes` | the [numbers](log::write_numbers) of the last begun and durable writes |
 //! | `commands.biglock` | the node's [notes](command_notes) on decoded commands |
-//! | `lock` | locked by the process that uses the folder |
+//! | `lock` | locked by the process that uses the directory |
 //! | `biglock.redb` | a database of format 1 to 3, until it is [migrated](crate::compat::redb) |
 //!
-//! Each batch is one record at the end of the log, and one sync. A snapshot is durable in its own
+//! Each batch is one record at the end of the log, and one fsync. A snapshot is durable in its own
 //! file before the record that names it is written. The log is never changed but at its end, and
 //! segments are no longer needed when a snapshot covers their entries.
 //!
@@ -26,8 +26,8 @@
 //! error: an acknowledged write that is missing, or a damaged record before another one.
 //!
 //! If it is unknown whether the last write was acknowledged, its record may exist only in the cache
-//! of the operating system: Linux keeps it there after a failed sync, and never writes it. The same
-//! can be true for the blocks behind it. So the storage does not trust them, and begins a new
+//! of the operating system: Linux keeps it there after a failed fsync, and never writes it. The
+//! same can be true for the blocks behind it. So the storage does not trust them, and begins a new
 //! segment. The new segment repeats that record, is durable before anything relies on it, and takes
 //! the place of the end of the one before.
 //!
@@ -35,7 +35,7 @@
 //!
 //! After a failed read of the log, the next write begins a new segment. So a snapshot that covers
 //! this write lets the storage delete the damaged one. The [store](snapshot::store) finds a deleted
-//! folder.
+//! directory.
 //!
 //! On a full disk, [the log comes first](space::shortage).
 //!

@@ -139,9 +139,9 @@ impl Raft {
 
     /// Acts if the entry for the replacement is not committed in time: the commit may need the very
     /// followers that wait for the replacement. Then a snapshot of the present state helps them. If
-    /// that would have the position of the damaged one, or finds no room, another node must lead.
-    /// If none can, the leader reads the snapshot again, because the error may have been transient,
-    /// and may step down.
+    /// that would have the position of the damaged one, or finds no disk space, another node must
+    /// lead. If none can, the leader reads the snapshot again, because the error may have been
+    /// transient, and may step down.
     pub fn hasten_replacement(&mut self, at: StepContext) {
         let damage = self.ext.damage.as_mut();
         let Some(damage) = damage.filter(|damage| damage.deadline <= at.now) else {

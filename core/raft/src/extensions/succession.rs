@@ -2,7 +2,8 @@
 //!
 //! With the random timeouts of the paper (5.2), the first campaign begins somewhere in their range,
 //! and two may begin together. Here each voter has a *slot*, by the order of the ids after the
-//! leader's. The first slot begins at the shortest timeout, and the others divide the range.
+//! leader's. The first slot begins at the minimum election timeout, and the others divide the
+//! range.
 //!
 //! - A successor whose log is behind passes its slot to the voter that refused it, with TimeoutNow.
 //! - If a leader was recently silent for long and then returned, the slots begin later. So a busy

@@ -29,15 +29,15 @@ pub struct Progress {
     pub matched: u64,
     /// When its last reply arrived.
     pub heard: Time,
-    /// The latest round that it answered.
+    /// The latest heartbeat round that it acknowledged.
     pub beat: HeartbeatRound,
     /// The highest commit index that the leader has sent to it.
     pub told: u64,
     /// How the leader sends to it.
     pub sending: ProgressState,
-    /// What the transport may still be sending: the last entry of the latest [long
-    /// message](crate::LongMessages), or of one that waits behind it. While a snapshot is sent, the
-    /// heartbeat round of its latest chunk.
+    /// What the transport may still be sending: the last entry of the latest
+    /// [large message](crate::LongMessages), or of a message queued behind it. During a snapshot
+    /// transfer, the heartbeat round of the latest chunk.
     pub long: u64,
     /// The number of heartbeats since then, or since the follower confirmed new entries.
     pub quiet: u8,

@@ -47,11 +47,11 @@ impl Leadership {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Status {
-    /// The node.
+    /// The node ID.
     pub id: NodeId,
     /// The voting members of its cluster.
     pub members: BTreeSet<NodeId>,
-    /// The members that receive the log and do not vote.
+    /// The non-voting members, which only receive the log.
     pub learners: BTreeSet<NodeId>,
     /// Whether the node knows that these members are committed.
     pub members_committed: bool,
@@ -61,7 +61,7 @@ pub struct Status {
     pub role: RoleKind,
     /// The leader of the term, if the node knows it.
     pub leader: Option<NodeId>,
-    /// If the node knows no leader: the reason.
+    /// Why the node has no leader, if it has none.
     pub no_leader: Option<NoLeader>,
     /// The candidate that it voted for in the term.
     pub voted_for: Option<NodeId>,
@@ -79,13 +79,12 @@ pub struct Status {
     pub durable_index: u64,
     /// The node to which it is transferring the leadership.
     pub transferring_to: Option<NodeId>,
-    /// The progress of the followers, the size of log and snapshots, the latency of commits, and
-    /// why the last leader was lost.
+    /// Follower progress, log and snapshot sizes, commit latency, and why the last leader was lost.
     pub details: StatusDetails,
-    /// The nodes with which it does not work together, because their data folders do not fit. The
-    /// serialized form does not have them.
+    /// The peers that this node cannot work with because of a data directory mismatch. Not
+    /// serialized.
     pub mismatches: BTreeMap<NodeId, Mismatch>,
-    /// Whether its disk is slow, hung or damaged, and which followers do not write.
+    /// Whether its disk is slow, hung or damaged, and which followers have stopped writing.
     pub disk: DiskStatus,
 
     // For earlier releases. `compat/fields.rs` fills, compares and serializes them.
@@ -112,11 +111,11 @@ pub struct Status {
     pub durable_log: u64,
 }
 
-/// How replication, log and snapshots of a node are doing.
+/// Replication, log and snapshot statistics of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StatusDetails {
-    /// What a leader knows about the other members. Empty if the node does not lead.
+    /// The replication progress of the other members. Empty unless the node is the leader.
     pub followers: BTreeMap<NodeId, FollowerProgress>,
     /// The number of log entries in memory.
     pub log_entries: u64,
@@ -124,17 +123,17 @@ pub struct StatusDetails {
     pub log_bytes: u64,
     /// The size of the latest snapshot, in bytes.
     pub snapshot_bytes: u64,
-    /// How long the node has been writing another snapshot, if it does.
+    /// How long the node has been writing a new snapshot, if one is in progress.
     #[serde(rename = "writing_snapshot_us", with = "optional_micros")]
     pub writing_snapshot: Option<Duration>,
-    /// The snapshot that the node receives from a leader.
+    /// The snapshot that the node is receiving from a leader.
     pub receiving_snapshot: Option<SnapshotProgress>,
-    /// How long the latest commits took while the node was the leader.
+    /// The latency of recent commits while the node was the leader.
     pub commit_latency: Option<CommitLatency>,
-    /// The leader that the node lost last, and the reason.
+    /// The most recently lost leader, and why it was lost.
     pub lost_leader: Option<LostLeader>,
-    /// How long the state machine or a callback has not returned, if that is over a second. A
-    /// snapshot gets another second for each 10 MB. The serialized form does not have it.
+    /// How long the state machine or a callback has been blocked, if that is over a second. For a
+    /// snapshot, this threshold grows by one second per 10 MB. Not serialized.
     #[serde(skip)]
     pub apply_blocked: Option<Duration>,
 }

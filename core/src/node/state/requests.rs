@@ -108,7 +108,7 @@ impl NodeState {
         begun.flatten().ok_or(ConfirmError::Busy)
     }
 
-    /// Begins a change of the members.
+    /// Begins a membership change.
     pub fn change_members(
         &mut self,
         now: Time,

@@ -7,7 +7,7 @@ use crate::node::{Stopped, WaiterKind};
 
 impl NodeThreads {
     /// The **disk thread**: writes everything that is not yet durable in one batch. What arrives
-    /// during a write shares the next sync. Returns when the node stops.
+    /// during a write shares the next fsync. Returns when the node stops.
     #[doc(hidden)]
     pub fn disk_loop(&self, outside: &mut Outside) {
         self.run_loop(outside, |outside| self.disk_turn(outside));

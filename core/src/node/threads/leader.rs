@@ -15,8 +15,8 @@ impl NodeThreads {
         self.run_loop(outside, |outside| self.leader_turn(outside));
     }
 
-    /// One iteration of the leader thread: waits until heartbeats or other upkeep are due, and does
-    /// it.
+    /// One iteration of the leader thread: waits until heartbeats or other periodic tasks are due,
+    /// and runs them.
     ///
     /// # Errors
     /// If the node stopped.

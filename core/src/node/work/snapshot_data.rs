@@ -53,15 +53,15 @@ impl FrozenSnapshot {
     }
 
     /// The error of the state machine, if [`write_to`](FrozenSnapshot::write_to) failed although
-    /// its output worked. A lack of room is no failure.
+    /// its output worked. A lack of disk space is no failure.
     pub fn failure(&self) -> Option<StateMachineError> {
         self.failure
             .clone()
             .filter(|failure| failure.lack_of_room().is_none())
     }
 
-    /// The error of a store that could not save this snapshot. It shows a lack of room, also if the
-    /// store has kept only the text of the cause.
+    /// The error of a store that could not save this snapshot. It shows a lack of disk space, also
+    /// if the store has kept only the text of the cause.
     pub fn explain(&self, error: StorageError) -> StorageError {
         match &self.failure {
             Some(failure) => failure.lack_of_room().unwrap_or(error),

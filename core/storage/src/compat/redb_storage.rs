@@ -9,14 +9,14 @@ use biglock_raft::{Batch, Identity, NodeId, Stored};
 
 use crate::{DiskStorage, LogReader, SnapshotStore, Storage, StorageError};
 
-/// The former name of [`DiskStorage`]. It opens the same folders.
+/// The former name of [`DiskStorage`]. It opens the same directories.
 #[doc(hidden)]
 #[derive(Debug)]
 #[deprecated(note = "renamed to `DiskStorage`, which needs no feature for new data directories")]
 pub struct RedbStorage(DiskStorage);
 
 impl RedbStorage {
-    /// Opens the folder of a node, like [`DiskStorage::open`].
+    /// Opens the directory of a node, like [`DiskStorage::open`].
     ///
     /// # Errors
     /// See there.
@@ -24,7 +24,7 @@ impl RedbStorage {
         DiskStorage::open(path, id).map(RedbStorage)
     }
 
-    /// Whether the folder belongs to a new node, like [`DiskStorage::is_new`].
+    /// Whether the directory belongs to a new node, like [`DiskStorage::is_new`].
     pub fn is_new(&self) -> bool {
         self.0.is_new()
     }

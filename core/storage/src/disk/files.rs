@@ -28,13 +28,13 @@ pub trait File: Read + Write + Seek + Send + fmt::Debug {
         self.seek(SeekFrom::End(0))
     }
 
-    /// The number of names of the file, in this folder and in others, if the system reports it.
+    /// The number of names of the file, in this directory and in others, if the system reports it.
     fn names(&self) -> u64 {
         0
     }
 }
 
-/// The folder of a node. Names are relative to it.
+/// The directory of a node. Names are relative to it.
 pub trait Folder: Send + Sync + fmt::Debug {
     /// The path of a file, for error messages.
     fn path(&self, name: &str) -> PathBuf;
@@ -57,10 +57,10 @@ pub trait Folder: Send + Sync + fmt::Debug {
     /// Returns when all names are durable. Syncing a file does not do that.
     fn sync(&self) -> io::Result<()>;
 
-    /// A number for an identity or a salt, which no other folder or file has.
+    /// A number for an identity or a salt, which no other directory or file has.
     fn random(&self) -> io::Result<u64>;
 
-    /// False if its path is known to lead to no folder any more, or to another one.
+    /// False if its path is known to lead to no directory any more, or to another one.
     fn is_in_place(&self) -> bool {
         true
     }

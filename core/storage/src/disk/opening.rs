@@ -59,7 +59,7 @@ impl DiskStorage {
         Ok(storage)
     }
 
-    /// Opens any folder, without locking it and without the background thread.
+    /// Opens any directory, without locking it and without the background thread.
     #[doc(hidden)]
     pub fn open_in(
         folder: Arc<dyn Folder>,

@@ -39,12 +39,13 @@ pub struct Salvaged {
     pub known: u64,
 }
 
-/// If the folder of this node is damaged, deletes all that depends on the damaged parts. Use it on
-/// a copy that no process has open, and only to begin a new cluster: the node forgets its vote and
-/// entries that it has acknowledged. Returns `None`, and changes nothing, if there is no damage.
+/// If the directory of this node is damaged, deletes all that depends on the damaged parts. Use it
+/// on a copy that no process has open, and only to begin a new cluster: the node forgets its vote
+/// and entries that it has acknowledged. Returns `None`, and changes nothing, if there is no
+/// damage.
 ///
 /// # Errors
-/// If the folder belongs to another node or release, has nothing to keep, or the disk fails.
+/// If the directory belongs to another node or release, has nothing to keep, or the disk fails.
 pub fn salvage(path: &Path, id: NodeId) -> Result<Option<Salvaged>, StorageError> {
     let folder = Arc::new(RealFolder::make(path).map_err(unreadable(path))?);
     let mut log = Scan::default();

@@ -2,7 +2,7 @@
 //!
 //! No section uses or closes a file. A thread takes what it needs out of the state, works without
 //! the lock, and puts the result back. A write of the log waits for another thread only if it finds
-//! [no room](super::space::shortage).
+//! [no disk space](super::space::shortage).
 //!
 //! | thread | waits for | woken by |
 //! |---|---|---|

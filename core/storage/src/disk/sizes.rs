@@ -11,7 +11,8 @@ pub struct Sizes {
     pub long: u64,
     /// The same after a snapshot, so that the segment can be deleted after the next one.
     pub long_after_snapshot: u64,
-    /// No file is prepared while the last segment is shorter, so a short log needs little room.
+    /// No file is prepared while the last segment is shorter, so a short log needs little disk
+    /// space.
     pub shortest_spare: u64,
     /// The longest file that is prepared.
     pub longest_spare: u64,
@@ -21,7 +22,7 @@ pub struct Sizes {
     pub freed: u64,
     /// No effect, as `longest_recycled`.
     pub freed_when_idle: u64,
-    /// A snapshot must leave this much room for the log, or its own length if that is less.
+    /// A snapshot must leave this much disk space for the log, or its own length if that is less.
     pub headroom: u64,
     /// The minimum distance between two places of the index in the same segment. A reader skips the
     /// records in between.

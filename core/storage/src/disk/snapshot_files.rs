@@ -65,7 +65,7 @@ impl<S: Storage> WithSnapshotFiles<S> {
         Ok(files)
     }
 
-    /// Opens any folder, without locking it.
+    /// Opens any directory, without locking it.
     #[doc(hidden)]
     pub fn open_in(
         storage: S,

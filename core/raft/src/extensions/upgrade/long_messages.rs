@@ -35,8 +35,8 @@ impl Raft {
         self.update_message_limits();
     }
 
-    /// Records the version of the applied state. Returns whether a later one would permit [long
-    /// messages](LongMessages).
+    /// Records the version of the applied state. Returns whether a later one would permit
+    /// [large messages](LongMessages).
     pub fn applied_version(&mut self, version: StateVersion) -> bool {
         let Some(long) = &mut self.ext.upgrades.long_messages else {
             return false;

@@ -30,8 +30,8 @@ pub struct Member {
     pub address: String,
 }
 
-/// A change of the members. Only one node changes at a time, so that every majority of the old
-/// members overlaps with every majority of the new ones (dissertation, 4.1).
+/// A membership change. Only one node changes at a time, so that every majority of the old members
+/// overlaps with every majority of the new ones (dissertation, 4.1).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Change {
     /// Adds a node as a learner: it receives the log, but does not vote yet.

@@ -17,8 +17,8 @@ pub enum ProposalRefused {
     /// A leadership transfer is in progress, or the leader has been removed and hands over.
     #[error("the leader is handing over to another node")]
     Transferring,
-    /// Too many bytes wait to be committed and applied, or it is not known yet whether all members
-    /// receive [long messages](crate::LongMessages).
+    /// Too many bytes are waiting to be committed and applied, or the leader does not yet know
+    /// whether all members can receive [large messages](crate::LongMessages).
     #[error("too much is waiting to be committed and applied")]
     Busy,
     /// The command does not fit into the largest message.
@@ -98,7 +98,7 @@ impl Raft {
         new.ids().all(|id| old.contains(id)) && new.voters().all(|id| old.votes(id))
     }
 
-    /// The maximum length of a command now, in bytes.
+    /// The current maximum size of a command, in bytes.
     pub fn max_command(&self) -> usize {
         self.parameters.max_command
     }

@@ -32,7 +32,7 @@ impl Raft {
         }
     }
 
-    /// Whether a snapshot has lately found no room, and the next attempt is not due yet.
+    /// Whether a snapshot has lately found no disk space, and the next attempt is not due yet.
     pub fn pauses_snapshots(&self) -> bool {
         self.snapshots.is_paused
     }

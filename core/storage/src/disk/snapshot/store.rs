@@ -1,4 +1,4 @@
-//! Saves, opens, receives and deletes the snapshots of a folder.
+//! Saves, opens, receives and deletes the snapshots of a directory.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
