@@ -1,4 +1,4 @@
-//! The time to commit long commands, and many of medium size: UDP compared with TCP on loopback.
+//! The time to commit large commands, and many of medium size: UDP compared with TCP on loopback.
 //! The transports take turns, so that a change of the machine's speed affects all of them.
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Commits, their floor, and followers that catch up.
+//! Commits, their lower bound, and followers that catch up.
 
 pub mod benchmarks;
 pub mod catch_up;

@@ -148,7 +148,7 @@ pub struct Figure {
 }
 
 impl Figure {
-    /// Simulates all ranges, on all processors.
+    /// Simulates all ranges, on all CPUs.
     ///
     /// # Panics
     /// If a cluster elects no leader within ten minutes.

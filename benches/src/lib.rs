@@ -1,6 +1,6 @@
 //! Shared code of Biglock's benchmarks. `docs/methods.md` defines what each one measures.
 //!
-//! In the folder of a topic, `benchmarks.rs` has the benchmarks of criterion.
+//! In the directory of a topic, `benchmarks.rs` has the benchmarks of criterion.
 
 pub mod commit;
 pub mod election;

@@ -19,7 +19,7 @@ use crate::support::disk::memory_note;
 use crate::support::load::occupy_processors;
 
 /// Measures a situation, and writes the plot and the JSON. Returns the text for the user. Data
-/// folders are under `scratch`, and `progress` gets a line for each step.
+/// directories are under `scratch`, and `progress` gets a line for each step.
 ///
 /// # Errors
 /// If a value is impossible, the cluster does not work with these values, or a file cannot be

@@ -1,4 +1,4 @@
-//! Elections over UDP: Biglock and raft-rs in turn, with the floor of both.
+//! Elections over UDP: Biglock and raft-rs in turn, with the lower bound of both.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Writes and reads of the program `biglock` beside those of etcd.
+//! Writes and reads of the `biglock` binary compared with etcd.
 
 use std::process::ExitCode;
 

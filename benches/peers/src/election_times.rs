@@ -24,7 +24,7 @@ type Contestant<'a> = &'a mut dyn FnMut() -> Result<Duration, Rejected>;
 /// The median times until a majority knows the leader, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionTimes {
-    /// The floor, without a write.
+    /// The lower bound, without a write.
     pub floor: f64,
     /// All messages between bare sockets, with Biglock's hand-offs between threads.
     pub hand_offs: f64,
@@ -41,7 +41,7 @@ impl ElectionTimes {
     /// If too many elections are invalid.
     ///
     /// # Panics
-    /// If a message of a floor is lost.
+    /// If a message of a lower bound is lost.
     pub fn measure(
         nodes: usize,
         pre_vote: bool,

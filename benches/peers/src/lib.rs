@@ -1,5 +1,5 @@
-//! Runs other Raft libraries and Biglock under the same load in one process, and compares
-//! the program `biglock` with etcd.
+//! Runs other Raft libraries and Biglock under the same load in one process, and compares the
+//! `biglock` binary with etcd.
 //!
 //! `README.md` describes the method and the settings of each library.
 
@@ -25,8 +25,8 @@ pub const NODES: u64 = 3;
 /// with the number.
 pub type Command = [u8; 16];
 
-/// The shortest election timeout. Two clusters compete for the processor, and no leader may be
-/// replaced because of that.
+/// The minimum election timeout. Two clusters compete for the CPU, and no leader may be replaced
+/// because of that.
 pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// The heartbeat interval.

@@ -44,7 +44,8 @@ pub struct CommitCluster {
 }
 
 impl CommitCluster {
-    /// Starts the nodes, with their files in a new folder under `scratch`, and waits for a leader.
+    /// Starts the nodes, with their files in a new directory under `scratch`, and waits for a
+    /// leader.
     ///
     /// # Panics
     /// If a node does not start, or no leader is elected.

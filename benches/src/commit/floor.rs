@@ -1,4 +1,4 @@
-//! The floor of a commit: the time of its messages and of its durable write without Raft.
+//! The lower bound of a commit: the time of its messages and of its durable write without Raft.
 
 use std::path::Path;
 use std::time::Duration;

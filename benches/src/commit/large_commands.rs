@@ -29,7 +29,7 @@ pub enum Network {
 pub struct LargeCluster(CommitCluster);
 
 impl LargeCluster {
-    /// Starts the nodes, with their files in a new folder under `scratch`.
+    /// Starts the nodes, with their files in a new directory under `scratch`.
     ///
     /// # Panics
     /// If a node does not start, or no leader is elected.

@@ -89,7 +89,7 @@ pub struct Cluster<M = Node> {
 }
 
 impl Cluster {
-    /// Starts the nodes, with their files in a new folder under `scratch`.
+    /// Starts the nodes, with their files in a new directory under `scratch`.
     pub fn start(setup: Setup, scratch: &Path) -> Cluster {
         Cluster::over(transports(setup.wire, setup.nodes), setup, scratch)
     }

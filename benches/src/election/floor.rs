@@ -1,9 +1,10 @@
-//! The floor of an election: the sends and receives that must follow each other, in one thread.
+//! The lower bound of an election: the sends and receives that must follow each other, in one
+//! thread.
 //!
 //! In each round, the candidate sends to just enough voters for a majority. The last of them
 //! receives and replies, and the candidate receives that reply. All other calls could run on other
 //! cores meanwhile, so they do not count. Nor does a wake-up, which a node that spins avoids.
-//! [`threads`] and [`hand_offs`] add what the floor omits.
+//! [`threads`] and [`hand_offs`] add what the lower bound omits.
 
 mod endpoint;
 pub mod hand_offs;
@@ -49,7 +50,7 @@ impl MessageFloor {
         self
     }
 
-    /// Measures the floor of one election; then pauses for [`SILENCE`].
+    /// Measures the lower bound of one election; then pauses for [`SILENCE`].
     ///
     /// # Errors
     /// If a message was lost. This value can't be used any more then.
@@ -64,7 +65,7 @@ impl MessageFloor {
         Ok(Election { leader, majority })
     }
 
-    /// Measures the floor of a request and the replies of a majority, without a pause.
+    /// Measures the lower bound of a request and the replies of a majority, without a pause.
     ///
     /// # Errors
     /// As [`elect`](MessageFloor::elect).

@@ -1,4 +1,4 @@
-//! The elections of one configuration, each followed by a measurement of its floor.
+//! The elections of one configuration, each followed by a measurement of its lower bound.
 //!
 //! A machine that is slow for a while then slows both.
 
@@ -72,7 +72,8 @@ impl PairedElections {
         }
     }
 
-    /// Runs one valid election, then its floor. After an invalid one a new cluster tries again.
+    /// Runs one valid election, then its lower bound. After an invalid one a new cluster tries
+    /// again.
     ///
     /// # Panics
     /// After too many invalid elections.

@@ -2,7 +2,7 @@
 //!
 //! The client writes through a node that will survive the next failure. During a failover it sends
 //! another request every 10 ms, and still accepts replies to the earlier ones. At other times it
-//! does not, because repetitions would overload a slow machine.
+//! does not, because retries would overload a slow machine.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The key `key` and the value `value`, in Base64.
 const PUT: &str = r#"{"key": "a2V5", "value": "dmFsdWU="}"#;
 
-/// The program `etcd`, if it is in the `PATH`.
+/// The `etcd` binary, if it is in the `PATH`.
 pub fn find() -> Option<PathBuf> {
     let folders = std::env::var_os("PATH")?;
     let mut programs = std::env::split_paths(&folders).map(|folder| folder.join("etcd"));

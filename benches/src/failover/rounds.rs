@@ -1,4 +1,4 @@
-//! Lets the leader of a cluster fail again and again, and measures each failover.
+//! Makes a cluster's leader fail repeatedly, and measures each failover.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -61,7 +61,7 @@ pub struct Rounds {
 }
 
 impl Rounds {
-    /// Starts the cluster, with its files in a new folder under `scratch`.
+    /// Starts the cluster, with its files in a new directory under `scratch`.
     ///
     /// # Errors
     /// If the system is no Unix, a node does not start, or the cluster elects no leader or
@@ -69,7 +69,7 @@ impl Rounds {
     pub fn start(scenario: &Scenario, scratch: &Path) -> Result<Rounds, String> {
         check_signals()?;
         end_children_on_signal();
-        let folder = TempDir::new_in(scratch).map_err(|why| format!("no data folder: {why}"))?;
+        let folder = TempDir::new_in(scratch).map_err(|why| format!("no data directory: {why}"))?;
         let mut cluster: Box<dyn Cluster> = match &scenario.system {
             System::Etcd(program) => Box::new(Etcd::start(program, scenario, folder)?),
             _ => Box::new(Nodes::start(scenario, folder)?),
@@ -137,7 +137,7 @@ impl Rounds {
         sent.map_err(|why| format!("cannot send a signal to a node: {why}"))
     }
 
-    /// Lets the leader fail at a random moment. When the client writes again, the node returns.
+    /// Makes the leader fail at a random moment. The node rejoins once writes succeed again.
     ///
     /// # Errors
     /// If the cluster elects no leader or acknowledges no write, or its leader keeps changing.

@@ -14,13 +14,13 @@ use crate::support::reservoir::Totals;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Failure {
-    /// Its process ends (SIGKILL), and its machine refuses datagrams
+    /// Its process is killed (SIGKILL), and its host rejects datagrams
     Killed,
-    /// It falls silent (SIGSTOP), as if its machine or its network had failed
+    /// It stops responding (SIGSTOP), as if its host or its network had failed
     Silent,
     /// It shuts down (SIGTERM)
     Terminated,
-    /// It is removed from the members
+    /// It is removed from the cluster
     Removed,
 }
 
@@ -35,21 +35,21 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The program of the nodes.
+/// The implementation that the nodes run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum System {
     /// The libraries that this benchmark links.
     Linked,
-    /// The program `biglock` at this path, of any release.
+    /// The `biglock` binary at this path, of any release.
     Program(PathBuf),
-    /// The program `etcd` at this path.
+    /// The `etcd` binary at this path.
     Etcd(PathBuf),
 }
 
 /// The network between all nodes and clients. The default is plain loopback.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Network {
-    /// A datagram takes half of it.
+    /// The round-trip time (RTT). The one-way delay is half of it.
     pub round_trip: Duration,
     /// A datagram takes up to this much longer, uniformly distributed.
     pub jitter: Duration,
@@ -67,9 +67,9 @@ impl Network {
 /// The election timeouts and the heartbeat interval, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeouts {
-    /// The shortest election timeout.
+    /// The minimum election timeout.
     pub min: u64,
-    /// The longest election timeout.
+    /// The maximum election timeout.
     pub max: u64,
     /// The heartbeat interval.
     pub heartbeat: u64,
@@ -118,7 +118,7 @@ impl Workload {
 /// A cluster of processes, and the failure of its leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Scenario {
-    /// The program of the nodes.
+    /// The implementation that the nodes run.
     pub system: System,
     /// The number of nodes.
     pub nodes: usize,
@@ -135,7 +135,7 @@ pub struct Scenario {
     pub check_processes: bool,
     /// The storage. A node in memory must not restart.
     pub store: Store,
-    /// The shortest time of a durable write.
+    /// The minimum duration of a write with fsync.
     pub sync: Duration,
     /// The network.
     pub network: Network,
@@ -213,7 +213,7 @@ pub struct Samples {
     /// The writes that are not in that sample.
     #[serde(default)]
     pub omitted_writes: Totals,
-    /// The writes that failed meanwhile, and so have no time.
+    /// The number of writes that failed while the cluster was healthy. They have no latency sample.
     #[serde(default)]
     pub failed_writes: usize,
     /// The longest time by which the machine delayed a thread that only sleeps.

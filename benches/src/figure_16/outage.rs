@@ -23,9 +23,9 @@ const TERM: Term = Term(1);
 /// What is varied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Conditions {
-    /// The shortest election timeout.
+    /// The minimum election timeout.
     pub min: Duration,
-    /// The longest election timeout.
+    /// The maximum election timeout.
     pub max: Duration,
     /// Whether a node asks with a pre-vote before it becomes a candidate.
     pub pre_vote: bool,
@@ -50,7 +50,7 @@ pub struct Outage {
     pub split_votes: usize,
 }
 
-/// Crashes a leader at a random moment of its heartbeat interval, which is half of the shortest
+/// Crashes a leader at a random moment of its heartbeat interval, which is half of the minimum
 /// election timeout. `None` if there is no other leader within `timeout`.
 pub fn crash(conditions: Conditions, timeout: Duration, random: &mut Rng) -> Option<Outage> {
     let mut cluster = Survivors::start(conditions, random);

@@ -17,7 +17,7 @@ use crate::support::nodes::node_folder;
 use crate::support::processes::{self, child_command};
 use crate::support::stopwatch::{Moment, now, pause};
 
-/// A cluster on loopback, with its files in a temporary folder.
+/// A cluster on loopback, with its files in a temporary directory.
 pub struct Cluster {
     nodes: Vec<Running>,
     folder: TempDir,
@@ -207,7 +207,7 @@ impl Cluster {
         });
     }
 
-    /// Waits until idle nodes have freed their old files: no folder becomes smaller any more.
+    /// Waits until idle nodes have freed their old files: no directory becomes smaller any more.
     pub fn wait_until_freed(&mut self) {
         let smallest = Cell::new((u64::MAX, now()));
         self.wait(Duration::from_secs(180), |cluster| {
@@ -270,7 +270,7 @@ impl Cluster {
         self.nodes.iter().map(beyond).max().unwrap_or_default()
     }
 
-    /// The size of the largest folder of a node on the disk, in bytes.
+    /// The size of the largest directory of a node on the disk, in bytes.
     pub fn largest_folder(&self) -> u64 {
         let sizes = (0..NODES).map(|node| allocated(&self.folder_of(node)));
         sizes.max().unwrap_or_default()

@@ -9,7 +9,7 @@ pub struct Extent {
     pub state: u64,
     /// The fewest snapshots that each node takes during the steady writes.
     pub snapshots: usize,
-    /// After how many log limits of further writes the folder is measured.
+    /// After how many log limits of further writes the directory is measured.
     pub log_limits: u64,
     /// The number of commits and elections of each kind.
     pub samples: usize,

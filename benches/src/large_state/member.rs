@@ -40,7 +40,7 @@ pub struct Member {
     pub id: NodeId,
     /// With port 0, the system chooses the port.
     pub listen: SocketAddr,
-    /// The folder that contains the folders of all nodes.
+    /// The directory that contains the directories of all nodes.
     pub folder: PathBuf,
     /// [`Config::snapshot_after_bytes`].
     pub log_limit: usize,

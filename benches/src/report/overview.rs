@@ -1,4 +1,5 @@
-//! The table of a plain `cargo bench`: elections, outages and commits, beside a floor or a peer.
+//! The table of a plain `cargo bench`: elections, outages and commits, beside a lower bound or a
+//! peer.
 //!
 //! Each row is one of criterion's benchmarks. A process of its own measures it and writes
 //! criterion's output to a file, so that only the table is on the screen. If it fails, its row

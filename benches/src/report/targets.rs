@@ -15,9 +15,9 @@ pub(super) const CARGO_CRITERION: &str = "CARGO_CRITERION_PORT";
 /// A bench target that uses criterion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// Elections and their floor.
+    /// Elections and their lower bound.
     Elections,
-    /// The outages of a client, beside those of etcd.
+    /// The outages of a client, compared with etcd.
     Outage,
     /// Failovers after a leader falls silent.
     Failover,

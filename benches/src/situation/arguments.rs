@@ -14,9 +14,9 @@ const MAX_BUSY: usize = 1024;
 const MAX_WRITERS: usize = 256;
 const MAX_BYTES: usize = 1 << 20;
 
-/// Measures elections and outages under your conditions, and suggests timeouts.
+/// Measures election latency and outages under your conditions, and suggests timeouts.
 ///
-/// Each node is a process with a data folder, and a client writes all the time.
+/// Each node is a process with its own data directory, and a client writes continuously.
 #[derive(Debug, clap::Parser)]
 #[command(name = "situation", bin_name = "cargo bench --bench situation --")]
 #[command(allow_negative_numbers = true)]
@@ -27,25 +27,25 @@ pub struct Arguments {
     /// What happens to the leader
     #[arg(long, value_enum, default_value_t = Failure::Silent)]
     failure: Failure,
-    /// The round trip between any two nodes, and between the client and a node
+    /// The round-trip time (RTT) between any two nodes, and between the client and a node
     #[arg(long, value_name = "MS", default_value_t = 0.0)]
     round_trip_ms: f64,
-    /// Each datagram takes up to this much longer
+    /// The maximum extra delay of each datagram
     #[arg(long, value_name = "MS", default_value_t = 0.0)]
     jitter_ms: f64,
-    /// How many of 100 datagrams are lost
+    /// The percentage of datagrams that are lost
     #[arg(long, value_name = "PERCENT", default_value_t = 0.0)]
     loss_percent: f64,
-    /// Each durable write takes at least this long
+    /// The minimum duration of each write with fsync
     #[arg(long, value_name = "MS", default_value_t = 0.0)]
     sync_ms: f64,
-    /// The shortest election timeout
+    /// The minimum election timeout
     #[arg(long, value_name = "MS", default_value_t = Timeouts::DEFAULT.min)]
     election_timeout_min_ms: u64,
-    /// The longest election timeout [default: twice the shortest]
+    /// The maximum election timeout [default: twice the minimum]
     #[arg(long, value_name = "MS")]
     election_timeout_max_ms: Option<u64>,
-    /// The heartbeat interval [default: a fifth of the shortest election timeout]
+    /// The heartbeat interval [default: a fifth of the minimum election timeout]
     #[arg(long, value_name = "MS")]
     heartbeat_ms: Option<u64>,
     /// Whether a node asks for pre-votes before it increments its term [default: true]
@@ -54,25 +54,25 @@ pub struct Arguments {
     /// Whether the followers of a failed leader start elections in a fixed order [default: true]
     #[arg(long, value_name = "BOOL")]
     ordered_succession: Option<bool>,
-    /// How often the leader fails; with 0, only needless elections are counted
+    /// The number of leader failures; with 0, only needless elections are counted
     #[arg(long, value_name = "N", default_value_t = 30)]
     rounds: usize,
-    /// For how long the cluster runs before the first failure
+    /// How many seconds the cluster runs before the first failure
     #[arg(long, value_name = "N", default_value_t = 5)]
     seconds: u64,
     /// The number of clients that write during those seconds, 1 to 256
     #[arg(long, value_name = "N", default_value_t = Workload::LIGHT.writers)]
     writers: usize,
-    /// The length of their values, up to 1 MiB
+    /// The size of each value that they write, up to 1 MiB
     #[arg(long, value_name = "N", default_value_t = Workload::LIGHT.bytes)]
     bytes: usize,
-    /// The number of threads that compete with the nodes for the processors
+    /// The number of threads that compete with the nodes for the CPUs
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(super) busy: usize,
-    /// Run the nodes with this program `biglock`, for example of another release
+    /// Run the nodes with this `biglock` binary, for example from another release
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
-    /// The folder for situation.svg and situation.json [default: tmp in the target folder]
+    /// The directory for situation.svg and situation.json [default: tmp in the target directory]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
     /// At most one second and five rounds
@@ -182,7 +182,7 @@ impl Arguments {
         }
         if !program.is_file() {
             return Err(format!(
-                "--program is {}, which is no file: give the path of the program `biglock`",
+                "--program is {}, which is no file: give the path of the `biglock` binary",
                 program.display()
             ));
         }

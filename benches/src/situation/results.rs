@@ -67,7 +67,7 @@ impl Results {
     pub fn table(&self) -> String {
         let (scenario, samples) = (&self.scenario, &self.samples);
         let mut text = format!(
-            "\n{}\nround trip {} ms, jitter {} ms, loss {} %, sync {} ms, {} busy threads\n\
+            "\n{}\nround trip {} ms, jitter {} ms, loss {} %, fsync {} ms, {} busy threads\n\
              writers {}, values of {} bytes\n\n",
             self.title(),
             millis(scenario.network.round_trip),

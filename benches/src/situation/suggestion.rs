@@ -12,12 +12,12 @@ const ALL_LOST: f64 = 1e-6;
 /// The fewest heartbeats per election timeout.
 const HEARTBEATS: f64 = 5.0;
 
-/// Timeouts, and what determines the shortest.
+/// Suggested timeouts, and the reason for the minimum election timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suggestion {
     /// The timeouts.
     pub timeouts: Timeouts,
-    /// Completes "The shortest timeout is".
+    /// Completes "The minimum election timeout is".
     pub reason: &'static str,
 }
 
@@ -26,7 +26,7 @@ impl fmt::Display for Suggestion {
         write!(
             f,
             "Suggested: {}\n\
-             The shortest timeout is {}.\n\
+             The minimum election timeout is {}.\n\
              Run this benchmark with these flags to check them. Pass all three to `biglock node`.",
             self.timeouts.flags().join(" "),
             self.reason,
@@ -41,19 +41,19 @@ pub fn with_suggestion(error: String, scenario: &Scenario) -> String {
     }
     let too_short = (
         scenario.timeouts.min,
-        "twice the one with which this run failed",
+        "twice the value with which this run failed",
     );
     let suggestion = longest_bound(scenario, &Samples::default(), too_short);
     format!("{error}\n{suggestion}")
 }
 
-/// The shortest timeouts with which neither elections fail nor needless ones are to be expected.
+/// The lowest timeouts that should cause neither failed nor needless elections.
 pub fn suggest(scenario: &Scenario, samples: &Samples) -> Suggestion {
     let too_short = match samples.needless_elections {
         0 => 0,
         _ => scenario.timeouts.min,
     };
-    let reason = "twice the one with which there were needless elections";
+    let reason = "twice the value that caused needless elections";
     longest_bound(scenario, samples, (too_short, reason))
 }
 
@@ -75,7 +75,7 @@ fn longest_bound(
         ),
         (
             3.0 * expected,
-            "three times the round trips and the sync of an election",
+            "three times the two round trips and one fsync of an election",
         ),
         (3.0 * write, "three times the median write"),
         (

@@ -1,5 +1,5 @@
-//! The time of one durable write on the disk with the target folder: to a plain file, and through
-//! `DiskStorage`.
+//! The time of one durable write on the disk with the target directory: to a plain file, and
+//! through `DiskStorage`.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::support::stopwatch::{SILENCE, now, pause};
 
-/// A line for the user if this folder is in memory, else an empty text. It needs Linux.
+/// A line for the user if this directory is in memory, else an empty text. It needs Linux.
 pub fn memory_note(folder: &Path) -> &'static str {
     if is_in_memory(folder) {
         "No fsync reached a disk: the target directory is in memory. Point CARGO_TARGET_DIR at a \
@@ -75,10 +75,10 @@ impl RawFile {
 }
 
 impl Disk {
-    /// Creates both in a new folder under `scratch`.
+    /// Creates both in a new directory under `scratch`.
     ///
     /// # Errors
-    /// If the folder or the file can't be created.
+    /// If the directory or the file can't be created.
     ///
     /// # Panics
     /// If the storage can't be opened.
@@ -98,7 +98,7 @@ impl Disk {
         })
     }
 
-    /// Writes 512 bytes in place and syncs them; then pauses for [`SILENCE`].
+    /// Writes 512 bytes in place and fsyncs them; then pauses for [`SILENCE`].
     ///
     /// # Errors
     /// If the disk fails.

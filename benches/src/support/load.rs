@@ -25,7 +25,7 @@ pub fn occupy_processors(threads: usize) -> Arc<()> {
     load
 }
 
-/// Processor time since the start of the machine, in the ticks of Linux.
+/// CPU time since the start of the machine, in the ticks of Linux.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ticks {
     all: u64,
@@ -64,12 +64,12 @@ impl Ticks {
     }
 }
 
-/// The processor time that a run did not have, as shares from 0 to 1.
+/// The CPU time that a run did not have, as shares from 0 to 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Load {
-    /// What the host of a virtual machine withheld, of the time in which processors had work.
+    /// What the host of a virtual machine withheld, of the time in which CPUs had work.
     pub stolen: f64,
-    /// What other programs used, of the time of all processors.
+    /// What other programs used, of the time of all CPUs.
     pub others: f64,
 }
 

@@ -51,10 +51,10 @@ impl fmt::Display for Wire {
 pub enum Store {
     /// [`MemoryStorage`].
     Memory,
-    /// [`DiskStorage`], on the disk that holds the target folder.
+    /// [`DiskStorage`], on the disk that holds the target directory.
     Durable,
     /// [`MemoryStorage`] whose writes take a millisecond. They do not delay each other, as if each
-    /// node had its own disk. No floor includes these writes.
+    /// node had its own disk. No lower bound includes these writes.
     Simulated,
 }
 
@@ -125,7 +125,7 @@ fn local(network: &LocalNetwork, nodes: usize) -> Vec<Arc<dyn Transport>> {
         .collect()
 }
 
-/// The storage of a node. A durable one gets its own folder in `folder`.
+/// The storage of a node. A durable one gets its own directory in `folder`.
 pub fn store(store: Store, folder: &Path, node: usize) -> Box<dyn Storage> {
     match store {
         Store::Memory => Box::new(MemoryStorage::new()),

@@ -1,6 +1,6 @@
-//! Whether a measured floor can be a lower bound. The tables print no ratio to one that cannot.
+//! Whether a measured lower bound is plausible. The tables print no ratio to an implausible one.
 
-/// A floor and the median that it should bound, in nanoseconds.
+/// A lower bound and the median that it should bound, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Bound {
     /// The number of nodes.
@@ -9,14 +9,14 @@ pub struct Bound {
     pub pre_vote: bool,
     /// The median of the elections or commits.
     pub measured: f64,
-    /// The whole floor, with a durable write if there is one.
+    /// The whole lower bound, with a durable write if there is one.
     pub floor: f64,
-    /// The floor without that write.
+    /// The lower bound without that write.
     pub messages: f64,
 }
 
 impl Bound {
-    /// Why this floor is implausible among `rows`, which have the same transport and storage.
+    /// Why this lower bound is implausible among `rows`, which have the same transport and storage.
     ///
     /// Only the messages are compared between rows. The write is the same work in each, and varies
     /// by more than the messages of two further nodes take.

@@ -15,8 +15,8 @@ use crate::measures;
 use crate::support::plausibility::Bound;
 use crate::support::statistics::{Turns, median};
 
-/// The elections of one configuration, with the floor and the durable writes that were measured
-/// in turn with them. All times are in nanoseconds.
+/// The elections of one configuration, with the lower bound and the durable writes that were
+/// measured in turn with them. All times are in nanoseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Elections {
     /// The name of the transport, or "pure" for the protocol without one.
@@ -53,12 +53,12 @@ impl Elections {
     }
 }
 
-/// Samples and their floor, in nanoseconds.
+/// Samples and their lower bound, in nanoseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Pair {
     /// The elections.
     pub measured: Vec<u64>,
-    /// The floor of each, measured right after it.
+    /// The lower bound of each, measured right after it.
     pub floor: Vec<u64>,
 }
 
@@ -88,8 +88,8 @@ pub struct Commits {
     pub at_once: bool,
     /// Number of commands and nanoseconds of each sample.
     pub samples: Vec<(u64, u64)>,
-    /// The floor of a single command in nanoseconds, measured in turn with the commands. Only for
-    /// one command in flight.
+    /// The lower bound of a single command in nanoseconds, measured in turn with the commands. Only
+    /// for one command in flight.
     #[serde(default)]
     pub floor: Vec<u64>,
     /// The same without the durable write.

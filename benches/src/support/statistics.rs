@@ -30,8 +30,8 @@ const MAX_DISAGREEMENT: f64 = 1.25;
 /// The ratios of fewer turns than this differ by chance.
 const MIN_TURNS: usize = 20;
 
-/// The medians of a measurement and of its reference, such as a floor. A turn is one sample of
-/// each, taken one after the other, so that a slowdown of the machine affects both.
+/// The medians of a measurement and of its reference, such as a lower bound. A turn is one sample
+/// of each, taken one after the other, so that a slowdown of the machine affects both.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Turns {
     /// The number of turns.

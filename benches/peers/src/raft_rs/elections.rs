@@ -62,7 +62,7 @@ impl Progress {
 }
 
 impl Elections {
-    /// Starts the nodes, with their files in a new folder under `scratch`. The calling thread is
+    /// Starts the nodes, with their files in a new directory under `scratch`. The calling thread is
     /// the one that calls [`elect`](Elections::elect).
     ///
     /// # Panics

@@ -11,7 +11,8 @@ use super::plot::PLOT;
 /// The file with criterion's output.
 pub(super) const OUTPUT: &str = "overview.txt";
 
-/// The lines that name the files of a run. `criterion` is the folder of its plots, if it drew any.
+/// The lines that name the files of a run. `criterion` is the directory of its plots, if it drew
+/// any.
 pub fn existing_files(scratch: &Path, criterion: Option<&Path>) -> String {
     let existing = |path: PathBuf| std::path::absolute(path).ok().filter(|path| path.is_file());
     let mut lines = String::new();

@@ -20,11 +20,11 @@ use crate::support::table::{Table, micros, ratio, shortened};
 /// The figures of a row, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Figures {
-    /// The samples beside their floor.
+    /// The samples beside their lower bound.
     pub turns: Turns,
     /// The time that 99 % of the samples do not exceed, if there are enough.
     pub p99: Option<f64>,
-    /// The floor without its durable write.
+    /// The lower bound without its durable write.
     pub messages: f64,
     /// The number of invalid samples, which were repeated.
     pub rejected: usize,

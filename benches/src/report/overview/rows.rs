@@ -3,12 +3,12 @@
 use crate::support::nodes::Store;
 use crate::{commit, election};
 
-/// A part of the table, whose rows have the same kind of floor.
+/// A part of the table, whose rows have the same kind of lower bound.
 #[derive(Clone, Copy, Debug)]
 pub struct Section {
     /// What is measured, from where to where.
     pub title: &'static str,
-    /// What the floor is.
+    /// What the lower bound is.
     pub floor: &'static str,
     /// The rows.
     pub rows: &'static [Row],
