@@ -1,4 +1,4 @@
-//! Opens the data folder of a `DiskStorage`, and creates values to write to it.
+//! Opens the data directory of a `DiskStorage`, and creates values to write to it.
 
 use std::fs;
 use std::path::Path;
@@ -17,12 +17,12 @@ pub fn open(folder: &Path, id: u64) -> DiskStorage {
     DiskStorage::open(folder, id).unwrap()
 }
 
-/// Why this node cannot open the folder.
+/// Why this node cannot open the directory.
 pub fn refusal(folder: &Path, id: u64) -> String {
     DiskStorage::open(folder, id).unwrap_err().to_string()
 }
 
-/// Checks that opening the folder fails with an error that has these parts and names the file
+/// Checks that opening the directory fails with an error that has these parts and names the file
 /// `log`, which must stay as it is.
 #[track_caller]
 pub fn assert_refused(folder: &Path, log: &str, parts: &[&str]) {

@@ -1,9 +1,9 @@
-//! A folder in memory that models what a machine and its disk may do to it.
+//! A directory in memory that models what a machine and its disk may do to it.
 //!
-//! - Until a sync, any part of the written data may reach the disk, in any order, sector by sector.
-//!   The same is true for names.
-//! - A failed sync discards the data on its way to the disk. The cache still returns it.
-//! - A file takes room until it has no name and is closed.
+//! - Until an fsync, any part of the written data may reach the disk, in any order, sector by
+//!   sector. The same is true for names.
+//! - A failed fsync discards the data on its way to the disk. The cache still returns it.
+//! - A file takes disk space until it has no name and is closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -72,7 +72,7 @@ impl State {
                 .all(|file| self.files[*file] == other.files[*file])
     }
 
-    /// The written bytes that the next sync may have to wait for.
+    /// The written bytes that the next fsync may have to wait for.
     pub fn unsynced_bytes(&self) -> usize {
         let length = |change: &Change| match change {
             Change::Write { data, .. } => data.len(),
@@ -167,12 +167,12 @@ impl Disk {
     }
 }
 
-/// The folder. Clones are the same folder.
+/// The directory. Clones are the same directory.
 #[derive(Clone, Debug, Default)]
 pub struct FakeDisk(Arc<Mutex<Disk>>);
 
 impl FakeDisk {
-    /// A folder in this state.
+    /// A directory in this state.
     pub fn new(state: State) -> FakeDisk {
         let disk = Disk {
             state,
@@ -190,12 +190,12 @@ impl FakeDisk {
         self.disk().state.clone()
     }
 
-    /// The states before each sync since the last call. The first call starts the recording.
+    /// The states before each fsync since the last call. The first call starts the recording.
     pub fn take_tape(&self) -> Vec<State> {
         self.disk().tape.replace(Vec::new()).unwrap_or_default()
     }
 
-    /// After this many syncs, every further one fails. `None` mends the disk.
+    /// After this many fsyncs, every further one fails. `None` mends the disk.
     pub fn fail_after(&self, syncs: Option<usize>) {
         self.disk().syncs = syncs;
     }

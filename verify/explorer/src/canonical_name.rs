@@ -24,7 +24,7 @@ pub const MAX_NODES: usize = 5;
 const BEGINNING: u64 = 1 << 60;
 /// The time of almost every event.
 pub const NOW: Time = Time::from_nanos(BEGINNING + 3_600_000_000_000);
-/// The shortest and the longest election timeout, in milliseconds.
+/// The minimum and maximum election timeout, in milliseconds.
 pub const TIMEOUT: (u64, u64) = (150, 300);
 /// A time at which every event at [`NOW`] is long ago: the contact with a leader or a majority is
 /// lost, and a transfer is given up.

@@ -8,7 +8,7 @@ use super::event::{Action, Event};
 use super::interner::Cache;
 use super::machine::Machine;
 
-/// The diagram of the path from the initial state to a broken property.
+/// Draws a counterexample: the path from the initial state to a property violation.
 ///
 /// If `quiet` is a number, there are no more faults after this many steps, and the messages in
 /// transit are lost.

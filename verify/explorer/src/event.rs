@@ -53,16 +53,16 @@ pub enum Event {
     Crash(bool),
     /// The node takes a snapshot.
     Snapshot,
-    /// The node starts the n-th of the configured changes of members. In configurations with nodes
-    /// as they ship, the numbers from 24 on stand for internal events, such as the end of a job.
+    /// The node starts the n-th configured membership change. In configurations with production
+    /// settings, values from 24 up stand for internal events, such as the end of a job.
     Change(u8),
-    /// The node starts a transfer to the n-th node.
+    /// The node starts a leadership transfer to the n-th node.
     Transfer(u8),
     /// A client reads.
     Read,
-    /// The node repeats its requests for reads.
+    /// The node retries its read requests.
     Retry,
-    /// A follower learns that the process of its leader has ended, which is wrong.
+    /// The failure detector wrongly tells a follower that its leader has exited.
     WrongReport,
 }
 

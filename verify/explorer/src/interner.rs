@@ -403,7 +403,7 @@ impl<'a> Cache<'a> {
         }
     }
 
-    /// The number of possible changes of members.
+    /// The number of possible membership changes.
     pub fn changes(&self) -> u8 {
         self.interner.changes.len() as u8
     }

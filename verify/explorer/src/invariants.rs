@@ -16,7 +16,7 @@ use super::replica::Replica;
 use super::setup::Setup;
 use super::summary::{self, MessageSummary, NodeSummary};
 
-/// All goals: at most 64, because a set of them is a `u64`.
+/// All reachability assertions (goals): at most 64, because a set of them is a `u64`.
 pub const GOALS: &[&str] = &[
     "a leader",
     "a leader of a later term",

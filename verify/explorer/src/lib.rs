@@ -1,13 +1,13 @@
-//! Explores every order of the messages between several nodes, within bounds.
+//! A bounded explicit-state model checker that explores every message order between several nodes.
 //!
-//! Each node is a real [`Raft`](biglock::raft::Raft) value. The network loses, repeats and reorders
-//! messages, a crash keeps only what was durable, and a timeout may pass at any moment. The search
-//! visits all reachable states within the stated bounds, breadth first.
+//! Each node is a real [`Raft`](biglock::raft::Raft) value. The network loses, duplicates and
+//! reorders messages, a crash keeps only what was durable, and a timeout may expire at any moment.
+//! The search covers the whole state space within the stated bounds, breadth first.
 //!
 //! | module | content |
 //! |---|---|
 //! | [`orders`] | the configurations |
-//! | `setup` | what a configuration needs to run nodes as they ship |
+//! | `setup` | what a configuration needs to run nodes with production settings |
 //! | [`search`] | the search |
 //! | [`machine`] | one node, and what one input does to it |
 //! | [`replica`] | the state machine of a node |
@@ -21,7 +21,7 @@
 //! | [`interner`], [`summary`] | numbers for nodes, messages and histories; cached outcomes |
 //!
 //! **The network is a set.** A message that was sent stays in the set and may arrive at any time,
-//! any number of times. This covers every loss, repetition and order without a bound on messages.
+//! any number of times. This covers every loss, duplication and order without a bound on messages.
 //! The set also serves as the record of votes and leaders.
 //!
 //! **Each step runs once.** The result of an input depends only on the node and the input. Each
@@ -70,7 +70,7 @@ mod tests;
 #[doc(hidden)]
 pub use crate::compat::*;
 
-/// One configuration: what the search explores, within which bounds, and which goals it must reach.
+/// One configuration: what the search explores, its bounds, and its reachability assertions.
 #[derive(Clone, Copy)]
 pub struct Order {
     /// Its name.
@@ -99,8 +99,8 @@ pub struct Order {
     pub small_messages: bool,
     /// Whether a message carries at most one entry.
     pub one_entry: bool,
-    /// Whether messages arrive that can only cause a refusal: refused votes, and requests of an old
-    /// term. If not, they are lost.
+    /// Whether to deliver messages that can only cause a refusal: refused votes, and requests from
+    /// an old term. If false, they are lost.
     pub noise: bool,
     /// Whether replies arrive that their receiver no longer waits for, because its term or role has
     /// changed. If not, they are dropped before the rules see them, even with `noise`.
@@ -109,16 +109,16 @@ pub struct Order {
     pub start: &'static [&'static [First]],
     /// The number of these entries that are committed.
     pub committed: usize,
-    /// The node that has lost its data folder, and starts with an empty one. The folders of all
-    /// nodes are registered.
+    /// The node that has lost its data directory, and starts with an empty one. The directories of
+    /// all nodes are registered.
     pub lost_folder: Option<usize>,
     /// Whether clients read at all nodes, not only at leaders.
     pub read_anywhere: bool,
-    /// The possible changes of members.
+    /// The possible membership changes.
     pub changes: fn() -> Vec<Change>,
     /// The bounds of the search.
     pub bounds: Bounds,
-    /// The goals that the search must reach.
+    /// Reachability assertions (goals): situations that the search must reach.
     pub goals: &'static [&'static str],
 }
 
@@ -134,8 +134,8 @@ pub enum First {
     Without(u64, usize),
 }
 
-/// The maximum number of events in one history. Loss, repetition and reordering of messages have no
-/// bound.
+/// The maximum number of events in one history. Loss, duplication and reordering of messages have
+/// no bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Bounds {
     /// The highest term.
@@ -144,7 +144,7 @@ pub struct Bounds {
     pub campaigns: u8,
     /// Commands, from all leaders together.
     pub proposals: u8,
-    /// How often the client of the session sends its request, to any leader.
+    /// How many times the session's client sends its request, to any leader.
     pub calls: u8,
     /// Heartbeats of one leader in its term, in addition to those for reads.
     pub beats: u8,
@@ -154,15 +154,15 @@ pub struct Bounds {
     pub crashes: u8,
     /// Snapshots taken.
     pub snapshots: u8,
-    /// Changes of members.
+    /// Membership changes.
     pub changes: u8,
-    /// Transfers.
+    /// Leadership transfers.
     pub transfers: u8,
     /// Reads.
     pub reads: u8,
-    /// Repeated read requests. The network itself does not repeat them.
+    /// Retries of read requests. The network itself does not duplicate these requests.
     pub retries: u8,
-    /// Reports to a follower that the process of its leader has ended. They are wrong.
+    /// False positives of the failure detector: a follower is told that its leader has exited.
     pub wrong_reports: u8,
 }
 

@@ -46,8 +46,8 @@ pub struct Machine {
     pub past: Past,
 }
 
-/// The record of a node's actions. Two states that differ in it are different states, because the
-/// specification judges only one way to each state.
+/// The history of a node's actions. States with different histories count as distinct, because only
+/// one path to each state is checked against the specification.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Past {
     /// The latest term in which it sent a message.
@@ -90,15 +90,15 @@ pub enum Input<'a> {
     },
     /// It takes a snapshot.
     Snapshot,
-    /// It starts a change of members.
+    /// It starts a membership change.
     Change(&'a Change),
-    /// It starts a transfer of the leadership.
+    /// It starts a leadership transfer.
     Transfer(NodeId),
     /// A client reads.
     Read,
-    /// It repeats its requests for reads.
+    /// It retries its read requests.
     Retry,
-    /// It learns that the process of its leader has ended, which is wrong.
+    /// The failure detector wrongly tells it that its leader has exited.
     WrongReport,
 }
 

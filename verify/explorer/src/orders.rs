@@ -1,8 +1,9 @@
-//! The configurations: small clusters, each made to reach one kind of trouble.
+//! The configurations: small clusters, each designed to exercise one kind of failure.
 //!
-//! What is not among the bounds has none: every message may be lost, late, repeated or overtaken,
-//! and a timeout may pass at any moment, within as many campaigns. But what is late for its
-//! receiver's term arrives only where a row has `noise` (requests) or `late_answers` (answers).
+//! Anything not listed in the bounds is unbounded: every message may be lost, delayed, duplicated
+//! or reordered, and a timeout may expire at any moment, up to the bound on campaigns. However, a
+//! message from an earlier term than its receiver's is delivered only if the configuration sets
+//! `noise` (for requests) or `late_answers` (for replies).
 //!
 //! To keep the number of states small, the search simplifies:
 //! - Some rules depend on how long ago a node was in contact with a leader or a majority. The
@@ -18,7 +19,7 @@
 //!   write was either done or not.
 //! - Except on slow nodes, a committed entry is applied immediately. `orders-sessions` has one
 //!   client with one request.
-//! - States that differ only in the numbers of the nodes count as equal.
+//! - States that differ only in the node IDs count as equal.
 //!
 //! The configurations of `shipped` run nodes with identities, snapshots in files and (except
 //! `orders-slow-follower`) entries that are read from the disk. In some, only one or two nodes take
@@ -39,7 +40,7 @@ use super::canonical_name::FIRST_NODE;
 use super::setup::Setup;
 use super::{Bounds, First, Order};
 
-/// All of them, in the order of the table.
+/// All configurations, in the order of the table.
 pub fn all() -> impl Iterator<Item = &'static Order> {
     let shipped = setups().map(|setup| &setup.order);
     ORDERS.iter().chain(SMALL.iter()).chain(shipped)

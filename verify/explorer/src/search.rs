@@ -72,7 +72,7 @@ pub struct Found {
     pub reached: Option<Diagram>,
 }
 
-/// A broken property and the shortest path to it.
+/// A counterexample: a violated property and the shortest path to it.
 #[derive(Clone, Debug)]
 pub struct Broken {
     /// The property.
@@ -131,13 +131,13 @@ struct Wire {
     dead: Vec<u32>,
 }
 
-/// Searches all states of this configuration with so many threads. `progress` receives the number
-/// of states so far.
+/// Explores the state space of this configuration on `threads` threads. `progress` receives the
+/// number of states so far.
 pub fn search(order: &'static Order, threads: usize, progress: impl Fn(u64)) -> Found {
     run(Interner::new(order), None, threads, progress)
 }
 
-/// The same until a step reaches this goal.
+/// Like [`search()`], but stops when a step reaches this goal.
 pub fn search_for(
     order: &'static Order,
     goal: &str,

@@ -31,7 +31,7 @@ pub(super) struct Setup {
     pub short_timeouts: &'static [u8],
     /// The times that the common clock shows, in milliseconds. Empty if there is no clock.
     pub moments: &'static [u64],
-    /// The number of the first node's data folder.
+    /// The number of the first node's data directory.
     pub first_folder: u64,
     /// Another cluster. The messages of the last part of its opening arrive in this one.
     pub neighbour: Option<&'static Order>,

@@ -1,4 +1,4 @@
-//! Snapshots in files: the files of one node, and what its threads for them do.
+//! Models one node's snapshot files, and the work of its snapshot threads.
 
 use std::collections::BTreeMap;
 

@@ -39,7 +39,7 @@ pub struct NodeSummary {
     pub has_won: bool,
     /// Whether it could take a snapshot.
     pub could_snapshot: bool,
-    /// Whether it has reads whose request can be repeated.
+    /// Whether it has read requests that can be retried.
     pub retries: bool,
     /// Whether it would ask whether the process of its leader has ended.
     pub asks_for_leader: bool,
@@ -57,8 +57,8 @@ pub struct MessageSummary {
     pub to: usize,
     /// Whether its effect depends on the time of the last message from a leader.
     pub asks_for_vote: bool,
-    /// Whether it requests a read. Each arrival starts a round of heartbeats, so repetitions would
-    /// never end.
+    /// Whether it requests a read. Each arrival starts a heartbeat round, so duplicates would make
+    /// the state space infinite.
     pub asks_to_read: bool,
     /// The candidate to which it grants a vote.
     pub vote: Option<NodeId>,

@@ -1,7 +1,7 @@
 //! One history as a space-time diagram: one lane per thread or per node, time runs downwards.
 //!
 //! A diagram is plain data, so a process can pass it to another one. [`Diagram::text`] draws it for
-//! a terminal and for the pages of known bugs, [`Diagram::svg`] for the HTML report.
+//! a terminal and for the pages of planted bugs, [`Diagram::svg`] for the HTML report.
 
 mod canvas;
 mod data;

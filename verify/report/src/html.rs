@@ -25,18 +25,18 @@ use elements::{OURS, page, shown};
 pub use models::of_models;
 pub use scope::Scope;
 
-/// The folder of a report.
+/// The directory of a report.
 #[derive(Debug)]
 pub struct Report {
     folder: PathBuf,
 }
 
 impl Report {
-    /// Creates the folder and writes a page that states that the run has not ended. Removes the
+    /// Creates the directory and writes a page that states that the run has not ended. Removes the
     /// files of an earlier report, and no others.
     ///
     /// # Errors
-    /// If the folder cannot be written to, or has an `index.html` that is not a report.
+    /// If the directory cannot be written to, or has an `index.html` that is not a report.
     pub fn begin(folder: &Path, command: &str) -> Result<Report, String> {
         let wrong = |e| {
             let folder = folder.display();

@@ -106,11 +106,11 @@ impl Options {
         self.jobs.unwrap_or_else(workers::cores)
     }
 
-    /// Creates the folder of the report, if one is wanted. Call it first: a run whose report cannot
-    /// be written should not start.
+    /// Creates the directory of the report, if one is wanted. Call it first: a run whose report
+    /// cannot be written should not start.
     ///
     /// # Errors
-    /// If the folder cannot be written to.
+    /// If the directory cannot be written to.
     pub fn begin_report(&self, command: &str) -> Result<Option<Report>, String> {
         let folder = self.report.as_deref();
         folder.map(|at| Report::begin(at, command)).transpose()

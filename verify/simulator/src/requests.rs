@@ -64,7 +64,7 @@ impl Sim {
         Ok((self.settled(ticket, Some(Ok(())))?, term))
     }
 
-    /// Requests a change of the members at a node.
+    /// Requests a membership change at a node.
     ///
     /// # Errors
     /// If the node refuses it or does not run.

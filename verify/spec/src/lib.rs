@@ -292,8 +292,8 @@ impl Cluster {
         self.elections.len()
     }
 
-    /// Another data folder takes the number of this node. Its next start is a first one, and it
-    /// is another voter in the terms that the cluster has not passed yet.
+    /// Another data directory takes the ID of this node. Its next start is a first one, and it is
+    /// another voter in the terms that the cluster has not passed yet.
     #[doc(hidden)]
     pub fn replace_folder(&mut self, id: NodeId) {
         self.nodes.remove(&id);

@@ -48,7 +48,7 @@ impl SnapshotFiles {
         self.files().damaged = index;
     }
 
-    /// From now on a longer snapshot finds no room, and is deleted. `None` removes the limit.
+    /// From now on a larger snapshot finds no disk space, and is deleted. `None` removes the limit.
     pub fn limit(&self, room: Option<usize>) {
         self.files().room = room;
     }

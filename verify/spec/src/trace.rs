@@ -10,8 +10,8 @@
 //! is one, the real order may still have been another.
 //!
 //! Some records are missing: the last ones of a killed node, all of a node without a file, and the
-//! earlier ones of a node whose file begins with a data folder in use. If nothing else explains a
-//! record, the check assumes a step that only such a node can have made, and counts these cases.
+//! earlier ones of a node whose file begins with a data directory in use. If nothing else explains
+//! a record, the check assumes a step that only such a node can have made, and counts these cases.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

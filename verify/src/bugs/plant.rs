@@ -23,7 +23,7 @@ const PARTS: [&str; 5] = ["Cargo.toml", "Cargo.lock", "core", "net-udp", "verify
 /// The cargo setting of the checked build, as in the aliases of `.cargo/config.toml`.
 const CHECKED: &str = "target.'cfg(all())'.rustflags=['--cfg','biglock_loom']";
 
-/// A copy of the source tree with a target folder. Both are reused for the next bug, so cargo
+/// A copy of the source tree with a target directory. Both are reused for the next bug, so cargo
 /// compiles only what a bug changes.
 #[derive(Clone)]
 pub struct SourceCopy {
@@ -40,8 +40,8 @@ pub struct SourceCopy {
 pub type Blank = fn(&str) -> Option<ModelRow>;
 
 impl SourceCopy {
-    /// Updates copy number `slot` below the target folder of the tree at `root`. `blank` knows the
-    /// models and explorations.
+    /// Updates copy number `slot` below the target directory of the tree at `root`. `blank` knows
+    /// the models and explorations.
     ///
     /// # Errors
     /// If the copy cannot be written.

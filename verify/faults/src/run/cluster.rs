@@ -272,7 +272,7 @@ impl Cluster {
         missing.into_iter().try_for_each(|id| self.start(id))
     }
 
-    /// Copies the data of all nodes to the folder with the logs.
+    /// Copies the data of all nodes to the directory with the logs.
     pub fn keep_data(&self) {
         for (id, node) in &self.nodes {
             let mut copy = Command::new("cp");

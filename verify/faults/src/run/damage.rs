@@ -38,7 +38,7 @@ struct Flip {
 }
 
 impl Damage {
-    /// Damages the log and the snapshots in a data folder. No process may write meanwhile.
+    /// Damages the log and the snapshots in a data directory. No process may write meanwhile.
     pub fn inflict(folder: &Path, rng: &mut Rng) -> anyhow::Result<Damage> {
         let mut files = Vec::new();
         for entry in fs::read_dir(folder)? {

@@ -94,7 +94,7 @@ impl Drop for Disks {
 }
 
 impl Disk {
-    /// The folder for the data of the node.
+    /// The directory for the data of the node.
     pub fn data(&self) -> PathBuf {
         self.mount.join("data")
     }

@@ -10,7 +10,7 @@ use biglock_launcher::Namespace;
 /// The port on which every node listens.
 pub const NODE_PORT: u16 = 7000;
 
-/// The highest number of a node.
+/// The highest node ID.
 pub const LAST_NODE: u8 = 40;
 
 /// A machine of the test, by the last number of its address.

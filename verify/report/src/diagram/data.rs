@@ -119,7 +119,7 @@ pub struct Sent {
     /// The message.
     pub text: String,
     /// The steps in which it arrives, counted from 0. Empty if it is lost or still in transit at
-    /// the end; several if it is repeated.
+    /// the end; several if it is duplicated.
     pub arrives: Vec<usize>,
 }
 

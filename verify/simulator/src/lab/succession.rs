@@ -165,14 +165,14 @@ pub fn an_election_takes_one_sync(seed: u64) {
     led.await_successor(SHORTEST_TIMEOUT + 50 * MILLI + ELECTION);
 }
 
-/// Each sync takes longer than the longest timeout.
+/// Each fsync takes longer than the maximum election timeout.
 pub fn elections_end_with_slow_disks(seed: u64) {
     let mut led = Led::new(seed, false, None);
     led.set_sync_time(500 * MILLI);
     led.expect_lasting_successor();
 }
 
-/// Each round trip takes longer than the longest timeout.
+/// Each round trip takes longer than the maximum election timeout.
 pub fn elections_end_with_long_round_trips(seed: u64) {
     let mut led = Led::new(seed, false, None);
     led.cluster.sim.network().weather.delay = 200 * MILLI..201 * MILLI;

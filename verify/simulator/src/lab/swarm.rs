@@ -5,14 +5,15 @@
 //! recover and serve every kind of call.
 //!
 //! The draw includes states on disk, backups, hung, full and slow disks, hung snapshot files and
-//! their periodic check, partial partitions, wrong process checks, replaced and foreign folders,
-//! messages of another cluster, old messages that arrive after a restart, simple storages, and
-//! queries that panic. A call reports the pairs of faults that never had an effect in one cluster
-//! within a second. From 3,000 runs on, such a pair is a failure.
+//! their periodic check, partial partitions, failure detector false positives, replaced and foreign
+//! directories, messages of another cluster, old messages that arrive after a restart, simple
+//! storages, and queries that panic. A call reports the pairs of faults that never had an effect in
+//! one cluster within a second. From 3,000 runs on, such a pair is a failure.
 //!
 //! Beyond the general properties:
 //! - Copies of the nodes get altered messages. None that passes the validation may stop a node.
-//! - A full disk refuses long snapshots. That stops no node, and snapshots resume with the room.
+//! - A full disk refuses large snapshots. That stops no node, and snapshots resume once there is
+//!   space.
 //! - A run may lose its cluster up to three times, and continue from any of its backups. The
 //!   clients are not stopped, and each reply must belong to its own command. A former member that
 //!   returns with its storage must not continue its log.
@@ -103,7 +104,7 @@ pub fn snapshots(seed: u64) {
     run(seed, Focus::Snapshots);
 }
 
-/// Members leave, and return with empty folders, while others lag.
+/// Members leave, and return with empty directories, while others lag.
 pub fn replacements(seed: u64) {
     run(seed, Focus::Replacements);
 }
@@ -118,7 +119,7 @@ pub fn two_clusters(seed: u64) {
     run(seed, Focus::TwoClusters);
 }
 
-/// Disks are damaged, hang or lose their folder, and machines are off. At first that hits any
+/// Disks are damaged, hang or lose their directory, and machines are off. At first that hits any
 /// number of nodes. Then it hits a minority, and the others must serve before anything is repaired.
 pub fn a_faulty_minority(seed: u64) {
     let mut swarm = Swarm::new(seed, Focus::Disks);
@@ -162,7 +163,7 @@ fn recent_goals() -> MutexGuard<'static, BTreeMap<(u64, Focus), Goals>> {
     GOALS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A follower restarts with an old copy of its folder. The leader marks the folder as lost.
+/// A follower restarts with an old copy of its directory. The leader marks the directory as lost.
 pub fn an_old_copy_is_expelled(seed: u64) {
     let mut swarm = Swarm::new(seed, Focus::TwoClusters);
     let leader = swarm.recover();

@@ -10,7 +10,7 @@ use crate::arguments::Arguments;
 /// A test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Test {
-    /// The folder of its package, in which it runs.
+    /// The directory of its package, in which it runs.
     pub folder: PathBuf,
     /// The program that contains it.
     pub program: PathBuf,

@@ -14,7 +14,7 @@ pub use page::{Mention, Page};
 /// The hidden names that belong to the repository. Editors and file managers leave others.
 const HIDDEN: [&str; 5] = [".cargo", ".ci", ".config", ".gitattributes", ".gitignore"];
 
-/// The folder of the repository.
+/// The directory of the repository.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }

@@ -15,7 +15,7 @@ use crate::{checker, places};
 pub const WRITES: &str = "biglock.writes";
 pub const IDENTITY: &str = "identity.biglock";
 
-/// What an operation uses. Operations on different objects commute. A sync changes nothing that
+/// What an operation uses. Operations on different objects commute. An fsync changes nothing that
 /// another thread sees, so it has none. A length is one step with the operation before it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub enum Object<Name> {
@@ -49,7 +49,7 @@ pub struct Controls {
     pub tape: Option<Vec<State>>,
     /// If set, each operation first takes the mutexes of its objects, so loom tries all orders.
     pub mutexes: Option<BTreeMap<Object<String>, Arc<checker::Mutex<()>>>>,
-    /// Runs during the next sync of the file with this name.
+    /// Runs during the next fsync of the file with this name.
     pub during_sync: Option<(&'static str, Event)>,
     /// The files to which a backup has hard links.
     linked: BTreeSet<usize>,

@@ -211,7 +211,8 @@ fn fill(driver: &mut Driver, room: usize) {
     driver.folder.disk.limit(Some(room));
 }
 
-/// The disk has room for a snapshot with its headroom, or for a write of the log beside less of it.
+/// The disk has space for a snapshot with its headroom, or for a write of the log beside less of
+/// it.
 pub fn room_of_snapshot(world: &World) {
     let mut driver = used(world, Layout::Tight);
     fill(&mut driver, 4 * CHUNK + 150);
@@ -234,7 +235,7 @@ pub fn room_of_snapshot(world: &World) {
     race(world, driver, &[Append(1, 20)]);
 }
 
-/// The disk has room for the next segment, or for a write of the log.
+/// The disk has space for the next segment, or for a write of the log.
 pub fn room_of_spare(world: &World) {
     let mut driver = used(world, Layout::Prepared);
     // It uses up the prepared file.

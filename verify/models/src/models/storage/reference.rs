@@ -23,7 +23,7 @@ pub struct Reference {
     pub writes: u64,
     /// The entries that a reader must find, each with the number of its write.
     pub entries: BTreeMap<u64, (Entry, u64)>,
-    /// Clones share them, so they belong to every state of the folder.
+    /// Clones share them, so they belong to every state of the directory.
     pub versions: Versions,
 }
 

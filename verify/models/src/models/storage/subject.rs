@@ -57,7 +57,8 @@ impl Subject {
 pub type Versions = Arc<Mutex<Vec<(Stored, Identity)>>>;
 
 /// The storage of a user. Its file on the fake disk has the number of its content, so its writes
-/// fail and get lost like all others. They do not sync the folder, which would hide a missing sync.
+/// fail and get lost like all others. They do not fsync the directory, which would hide a missing
+/// fsync.
 pub struct OtherLog {
     file: Box<dyn File>,
     versions: Versions,

@@ -32,7 +32,7 @@ pub enum Layout {
     Filled,
     /// They are short, and each is a new file.
     Created,
-    /// The same, and a snapshot must leave room.
+    /// The same, and a snapshot must leave disk space.
     Tight,
     /// It has none: it is a `WithSnapshotFiles` around another log.
     OtherLog,
@@ -114,13 +114,13 @@ struct Held {
     log: Option<Arc<dyn LogReader>>,
 }
 
-/// A storage, its folder and its reference.
+/// A storage, its directory and its reference.
 pub struct Driver {
     pub folder: ModelFolder,
     pub layout: Layout,
     pub expected: Reference,
     pub open: Option<Open>,
-    /// If the folder has a tape: each state of it, with the reference of that moment.
+    /// If the directory has a tape: each state of it, with the reference of that moment.
     pub moments: Vec<(State, Arc<Reference>)>,
     saved: Option<Snapshot>,
     /// The snapshot that is being received, and how many bytes of it have arrived.
