@@ -13,6 +13,10 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: true
 
+env:
+  # Run the test sweeps at full depth.
+  BIGLOCK_FULL_TESTS: "1"
+
 jobs:
   linux:
     runs-on: ubuntu-latest

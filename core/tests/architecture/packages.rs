@@ -41,7 +41,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("verify/launcher", &[]),
     ("verify/report", &["biglock-suggestions"]),
     ("verify/spec", &["biglock", "biglock-verify-report"]),
-    ("verify/simulator", &["biglock", "biglock-spec"]),
+    (
+        "verify/simulator",
+        &["biglock", "biglock-doubles", "biglock-spec"],
+    ),
     (
         "verify/explorer",
         &["biglock", "biglock-spec", "biglock-verify-report"],

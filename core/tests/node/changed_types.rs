@@ -10,6 +10,7 @@ use std::io::Read;
 use biglock::disk_parts::Folder;
 use biglock::{Applied, Bytes, RestoreError, StateMachine, typed};
 use biglock_doubles::disk::FakeDisk;
+use biglock_doubles::sweep;
 
 use self::programs::{
     Account, CatchAll, Data, EarlierAccount, EarlierOperation, Operation, Program, workload,
@@ -140,7 +141,7 @@ fn fault(history: History, (_, start, effect): Version) -> Option<String> {
 
 #[test]
 fn a_node_stops_if_it_has_proof_of_a_loss_and_runs_otherwise() {
-    let mut wrong = Vec::new();
+    let mut cells = Vec::new();
     for checkpoint in [Checkpoint::None, Checkpoint::Between, Checkpoint::AtTheEnd] {
         for end in [End::Shutdown, End::Kill, End::PowerFailure] {
             for bits in 0..4 {
@@ -150,12 +151,23 @@ fn a_node_stops_if_it_has_proof_of_a_loss_and_runs_otherwise() {
                     state_on_disk: bits & 1 != 0,
                     has_foreign_bytes: bits & 2 != 0,
                 };
-                for version in VERSIONS {
-                    let describe = |fault| format!("{}, {history:?}: {fault}", version.0);
-                    wrong.extend(fault(history, version).map(describe));
-                }
+                cells.extend(VERSIONS.map(|version| (history, version)));
             }
         }
+    }
+    let cells = sweep::select(cells, 40, |(it, version)| {
+        [
+            &it.checkpoint,
+            &it.end,
+            &it.state_on_disk,
+            &it.has_foreign_bytes,
+            &version.0,
+        ]
+    });
+    let mut wrong = Vec::new();
+    for (history, version) in cells {
+        let describe = |fault| format!("{}, {history:?}: {fault}", version.0);
+        wrong.extend(fault(history, version).map(describe));
     }
     assert!(wrong.is_empty(), "{} cells: {wrong:#?}", wrong.len());
 }

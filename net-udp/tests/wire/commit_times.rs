@@ -3,6 +3,8 @@
 
 mod cell;
 
+use biglock_doubles::sweep;
+
 use cell::{Arrival, Cell, Fault, Follower};
 
 /// The result of each cell if every transfer waits for the ack of the one before. To measure that,
@@ -92,7 +94,11 @@ fn check(cells: impl Iterator<Item = Cell>) {
 fn a_commit_takes_about_one_round_trip() {
     let is_quick = |it: &Cell| it.is_steady() && it.round_trip_ms == 20 && it.bytes < 100_000;
     let has_all_nodes = |it: &Cell| it.follower == Follower::Up;
-    check(cells().into_iter().filter(is_quick).filter(has_all_nodes));
+    let cells = cells().into_iter().filter(is_quick).filter(has_all_nodes);
+    let cells = sweep::select(cells, 1, |it| {
+        [&it.writers, &it.bytes, &it.arrival, &it.fault]
+    });
+    check(cells.into_iter());
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! Networks that lose batches without an error, at all hosts. Each kind of long message takes about
 //! as long there as without the offload. `--nocapture` prints the figures.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
+
+use biglock_doubles::sweep;
 
 use crate::virtual_time::cluster::Cluster;
 use crate::virtual_time::network::{Batches, FAST, Uplink};
@@ -23,20 +26,26 @@ const LOADS: [Load; 3] = [(40, 2000), (20, 20_000), (3, 300_000)];
 
 /// `run` returns the time of a load, with or without the offload.
 fn check_table(loads: &[Load], run: fn(Uplink, bool, Load) -> Duration) {
-    let mut wrong = Vec::new();
+    let mut cells = Vec::new();
     for round_trip in [MILLISECOND, 40 * MILLISECOND] {
         for &load in loads {
-            let link = Uplink { round_trip, ..FAST };
-            let singly = run(link, false, load);
-            // It takes some timeouts to notice the loss.
-            let limit = singly * 5 / 4 + 8 * round_trip + 10 * MILLISECOND;
-            for batches in BATCHES {
-                let time = run(Uplink { batches, ..link }, true, load);
-                let cell = format!("{round_trip:?} {load:?} {batches:?}");
-                println!("{cell}: {time:.1?}, singly {singly:.1?}");
-                wrong.extend((time > limit).then_some(cell));
-            }
+            cells.extend(BATCHES.map(|batches| (round_trip, load, batches)));
         }
+    }
+    let cells = sweep::select(cells, 1, |(round_trip, load, batches)| {
+        [round_trip, load, batches]
+    });
+    let (mut wrong, mut baselines) = (Vec::new(), BTreeMap::new());
+    for (round_trip, load, batches) in cells {
+        let link = Uplink { round_trip, ..FAST };
+        let baseline = baselines.entry((round_trip, load));
+        let singly = *baseline.or_insert_with(|| run(link, false, load));
+        // It takes some timeouts to notice the loss.
+        let limit = singly * 5 / 4 + 8 * round_trip + 10 * MILLISECOND;
+        let time = run(Uplink { batches, ..link }, true, load);
+        let cell = format!("{round_trip:?} {load:?} {batches:?}");
+        println!("{cell}: {time:.1?}, singly {singly:.1?}");
+        wrong.extend((time > limit).then_some(cell));
     }
     assert!(wrong.is_empty(), "too slow: {wrong:#?}");
 }

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 
 use biglock::raft::{Body, Entry, HeartbeatRound, Payload, Position};
 use biglock::{Message, NodeId, Term, Time};
+use biglock_doubles::sweep;
 use biglock_udp::Report;
 use biglock_udp::codec::{
     AnyAsk, ClientReply, ClientRequest, HEADER, Invalid, MAX_DATAGRAM, Request, SAFE_DATAGRAM,
@@ -423,7 +424,12 @@ fn a_million_random_and_damaged_datagrams_do_no_harm() {
     let valid: Vec<Vec<u8>> = requests().into_iter().chain(answers()).collect();
     let mut seen: BTreeMap<String, u32> = BTreeMap::new();
     let mut bytes = Vec::with_capacity(2 * SAFE_DATAGRAM);
-    for _ in 0..1_000_000 {
+    let (datagrams, min_times) = if sweep::is_full() {
+        (1_000_000, 100)
+    } else {
+        (100_000, 1)
+    };
+    for _ in 0..datagrams {
         random_datagrams::generate(&mut rng, &valid, &mut bytes);
         let decoded = match read_request(&bytes) {
             Ok(Decoded::Messages(messages)) => messages[0].body.name().into(),
@@ -467,7 +473,7 @@ fn a_million_random_and_damaged_datagrams_do_no_harm() {
     }
     for place in expected {
         let times = seen.get(&place).copied().unwrap_or_default();
-        assert!(times >= 100, "{place}: {times} times of {seen:#?}");
+        assert!(times >= min_times, "{place}: {times} times of {seen:#?}");
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod disk;
 mod storage;
+pub mod sweep;
 mod transport;
 
 #[cfg(feature = "harnesses")]

@@ -17,6 +17,12 @@ pub(crate) fn chosen_seeds(default: RangeInclusive<u64>) -> RangeInclusive<u64> 
     })
 }
 
+/// Whether the environment overrides the default seeds.
+#[cfg(feature = "lab")]
+pub(crate) fn are_seeds_chosen() -> bool {
+    env::var("BIGLOCK_SEED").is_ok() || env::var("BIGLOCK_SEEDS").is_ok()
+}
+
 /// Parses `101-200`, or `100` for the seeds from 1.
 fn parse(text: &str) -> Option<RangeInclusive<u64>> {
     let Some((first, last)) = text.split_once('-') else {

@@ -21,10 +21,14 @@
 //! same few seeds of each test. `BIGLOCK_SEED=7` runs only that seed, `BIGLOCK_SEEDS=100` runs the
 //! seeds 1 to 100, and `BIGLOCK_TRACE=1` prints every message. `cargo verify labs --seeds 1-100`
 //! runs all tests with these seeds. The example `soak` runs new seeds for a given time.
+//!
+//! Unless you choose seeds or set `BIGLOCK_FULL_TESTS=1`, `cargo test` runs only a fixed sample of
+//! the default seeds and of the large tables.
 
 pub mod cluster;
 mod coverage;
 pub mod degraded;
+mod depth;
 pub mod disk_faults;
 mod failure;
 pub mod giving_way;
@@ -49,6 +53,8 @@ pub mod timeout_ranges;
 use std::panic::resume_unwind;
 
 use crate::chosen_seeds::chosen_seeds;
+#[doc(hidden)]
+pub use depth::run_at_chosen_depth;
 use failure::attempt;
 #[doc(hidden)]
 pub use retired::{RETIRED, fencing, lagging, liveness, members, reads};

@@ -219,6 +219,7 @@ impl SourceCopy {
             .env("CARGO_PROFILE_DEV_DEBUG", "0")
             .env("CARGO_INCREMENTAL", "1")
             .env("RUST_BACKTRACE", "0")
+            .env("BIGLOCK_FULL_TESTS", "1")
             .env_remove("BIGLOCK_SEED")
             .env_remove("CARGO_TARGET_DIR")
             .env_remove("RUSTFLAGS")

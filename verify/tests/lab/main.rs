@@ -8,7 +8,7 @@ macro_rules! tests {
             $(#[test]
             fn $name() {
                 let name = concat!(stringify!($module), "::", stringify!($name));
-                super::lab::run(super::lab::find(name).expect("it is in the list"));
+                super::lab::run_at_chosen_depth(super::lab::find(name).expect("it is in the list"));
             })*
         })*
     };

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use biglock::{NodeId, Time};
+use biglock_doubles::sweep;
 use biglock_udp::{Client, ClientError};
 
 use super::network::{Network, Nodes, Site, address, listing};
@@ -117,17 +118,17 @@ fn cells(timeout: Duration, known: Known) -> Vec<Cell> {
 
 #[test]
 fn a_client_with_a_listed_address_believes_the_right_cluster() {
-    check_cells(&cells(ms(10_000), Known::Listed), Cell::judge);
+    check(cells(ms(10_000), Known::Listed));
 }
 
 #[test]
 fn a_client_with_a_host_name_believes_the_right_cluster() {
-    check_cells(&cells(ms(10_000), Known::ByName), Cell::judge);
+    check(cells(ms(10_000), Known::ByName));
 }
 
 #[test]
 fn a_client_with_a_learned_address_believes_the_right_cluster() {
-    check_cells(&cells(ms(10_000), Known::Learned), Cell::judge);
+    check(cells(ms(10_000), Known::Learned));
 }
 
 /// No call lasts for half a second, and a pause shows nothing about the own cluster.
@@ -138,7 +139,7 @@ fn a_client_with_a_short_timeout_believes_the_right_cluster() {
     // These cells take longest. One call of each target suffices for the other kinds of address.
     let one_of_each = [Call::Command, Call::Read, Call::Snapshot];
     all.retain(|cell| cell.known == Known::Listed || one_of_each.contains(&cell.call));
-    check_cells(&all, Cell::judge);
+    check(all);
 }
 
 /// Not all rounds of queries fit into one call.
@@ -147,7 +148,14 @@ fn a_client_with_a_timeout_of_milliseconds_believes_the_right_cluster() {
     let mut all = cells(ms(20), Known::Listed);
     // These cells have many calls. Each of them also ends with a command.
     all.retain(|cell| cell.call == Call::Read);
-    check_cells(&all, Cell::judge);
+    check(all);
+}
+
+fn check(cells: Vec<Cell>) {
+    let cells = sweep::select(cells, 20, |it| {
+        [&it.call, &it.known, &it.owner, &it.condition]
+    });
+    check_cells(&cells, Cell::judge);
 }
 
 impl Cell {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use biglock_doubles::sweep;
 use biglock_udp::{Client, ClientError};
 
 use super::network::{Network, Site, listing};
@@ -69,10 +70,18 @@ struct Cell {
 #[test]
 fn a_long_answer_crosses_the_link_once() {
     // No input has a multiple of 11 values, so these cells vary in all of them.
-    check_cells(
-        &Vec::from_iter(cells().into_iter().step_by(11)),
-        Cell::judge,
-    );
+    let cells = sweep::select(cells().into_iter().step_by(11), 20, |it| {
+        [
+            &it.is_command,
+            &it.nodes,
+            &it.lists_all,
+            &it.late,
+            &it.fault,
+            &it.loss_percent,
+            &it.leftover,
+        ]
+    });
+    check_cells(&cells, Cell::judge);
 }
 
 #[test]

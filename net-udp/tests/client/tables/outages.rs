@@ -6,6 +6,8 @@
 use std::iter::successors;
 use std::time::Duration;
 
+use biglock_doubles::sweep;
+
 use super::network::{Network, Nodes, listing};
 use super::node::{Node, State};
 use super::{Call, check_cells, ms};
@@ -126,7 +128,16 @@ fn judge(cell: &Cell) -> Result<(), String> {
 
 #[test]
 fn a_call_succeeds_after_an_outage() {
-    check_cells(&cells(1), judge);
+    let cells = sweep::select(cells(1), 100, |it| {
+        [
+            &it.call,
+            &it.timeout,
+            &it.history,
+            &it.unreachable,
+            &it.outage_percent,
+        ]
+    });
+    check_cells(&cells, judge);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use biglock::Time;
+use biglock_doubles::sweep;
 
 use super::{check_cells, ms};
 use run::{CLIENTS, Caller, Closure, MAX_COMMAND, Planned, run};
@@ -220,7 +221,10 @@ fn cells() -> Vec<Cell> {
 
 #[test]
 fn a_pool_sends_the_calls_that_it_has_time_for_and_keeps_its_rate() {
-    check_cells(&cells(), |cell| {
+    let cells = sweep::select(cells(), 40, |it| {
+        [&it.load, &it.calls, &it.outage, &it.callers]
+    });
+    check_cells(&cells, |cell| {
         let plan = cell.plan();
         let (ended, ran) = run(&plan, cell.outage.time());
         judge::judge(cell, &plan, &ended, &ran)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use biglock::NodeId;
+use biglock_doubles::sweep;
 use biglock_udp::{ClientError, LastResponse};
 
 use super::network::{Network, Nodes, Site, listing};
@@ -92,6 +93,17 @@ fn a_timeout_says_what_the_client_waited_for() {
         ..cell
     }));
     cells.extend(sparse);
+    let cells = sweep::select(cells, 60, |it| {
+        [
+            &it.call,
+            &it.cause,
+            &it.later,
+            &it.nodes,
+            &it.is_new,
+            &it.is_sparse,
+            &it.timeout,
+        ]
+    });
     check_cells(&cells, Cell::judge);
 }
 

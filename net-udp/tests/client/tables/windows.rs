@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use biglock_doubles::sweep;
+
 use super::near_timeout::three_nodes;
 use super::{check_cells, ms};
 
@@ -28,6 +30,7 @@ fn a_reader_leaves_room_on_the_link_of_its_node() {
             }));
         }
     }
+    let cells = sweep::select(cells, 4, |it| [&it.round_trip, &it.megabits, &it.burst]);
     check_cells(&cells, |cell| {
         // With headers. Even the second takes less than an election timeout at 5 Mbit/s.
         let bytes = if cell.round_trip <= ms(10) {
@@ -55,6 +58,7 @@ fn a_distant_client_gets_a_long_answer() {
             length: megabytes * 1_000_000,
         }));
     }
+    let cells = sweep::select(cells, 1, |it| [&it.round_trip, &it.megabits, &it.length]);
     check_cells(&cells, |cell| cell.read().map(drop));
 }
 

@@ -11,6 +11,7 @@ mod cells;
 use std::time::Duration;
 
 use biglock::{NodeId, Time};
+use biglock_doubles::sweep;
 
 use self::cells::{Cell, Load, Part, Place, Return};
 use super::cluster::Cluster;
@@ -38,12 +39,31 @@ const FIRST: NodeId = NodeId(1);
 
 /// Runs every cell of the table, and lists the wrong ones.
 pub fn every_combination_of_hung_parts(seed: u64) {
-    let cells = Cell::all();
-    let judge = |(number, cell): (u64, &Cell)| {
-        let why = Run::new(seed << 16 | number, *cell).judge().err()?;
+    check(seed, &Vec::from_iter((0..).zip(Cell::all())));
+}
+
+/// Runs a sample of the table. Each cell has the same seed as in the whole table.
+pub(super) fn check_sample(seed: u64) {
+    let cells = sweep::sample((0..).zip(Cell::all()), 30, |(_, it)| {
+        [
+            &it.log,
+            &it.files,
+            &it.state,
+            &it.place,
+            &it.load,
+            &it.lagging,
+            &it.returns,
+        ]
+    });
+    check(seed, &cells);
+}
+
+fn check(seed: u64, cells: &[(u64, Cell)]) {
+    let judge = |&(number, cell): &(u64, Cell)| {
+        let why = Run::new(seed << 16 | number, cell).judge().err()?;
         Some(format!("{why}: {cell:?}"))
     };
-    let wrong: Vec<String> = (0..).zip(&cells).filter_map(judge).collect();
+    let wrong: Vec<String> = cells.iter().filter_map(judge).collect();
     let (count, all, list) = (wrong.len(), cells.len(), wrong.join("\n"));
     assert!(count == 0, "{count} of {all} cells are wrong:\n{list}");
 }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use biglock::NodeId;
+use biglock_doubles::sweep;
 
 use crate::{DiskFaults, Sim};
 
@@ -31,9 +32,32 @@ struct Cell {
 
 /// Runs every cell of the table, and lists those whose mean time without a leader is too long.
 pub fn every_range_elects_a_leader(seed: u64) {
-    let (cells, mut seeds) = (Cell::all(), fastrand::Rng::with_seed(seed));
-    let judge = |cell: &Cell| {
-        let times = (0..RUNS).map(|_| cell.time_without_leader(seeds.u64(..)));
+    check(&cells_with_seeds(seed));
+}
+
+/// Runs a sample of the table. Each cell has the same seeds as in the whole table.
+pub(super) fn check_sample(seed: u64) {
+    let cells = sweep::sample(cells_with_seeds(seed), 12, |(it, _)| {
+        [
+            &it.range,
+            &it.round_trip,
+            &it.nodes,
+            &it.pre_vote,
+            &it.is_failover,
+        ]
+    });
+    check(&cells);
+}
+
+fn cells_with_seeds(seed: u64) -> Vec<(Cell, Vec<u64>)> {
+    let mut random = fastrand::Rng::with_seed(seed);
+    let with_seeds = |cell| (cell, (0..RUNS).map(|_| random.u64(..)).collect());
+    Cell::all().into_iter().map(with_seeds).collect()
+}
+
+fn check(cells: &[(Cell, Vec<u64>)]) {
+    let judge = |(cell, seeds): &(Cell, Vec<u64>)| {
+        let times = seeds.iter().map(|&seed| cell.time_without_leader(seed));
         let mean = times.sum::<Duration>() / RUNS;
         (mean >= cell.limit()).then(|| format!("{mean:.1?}: {cell:?}"))
     };

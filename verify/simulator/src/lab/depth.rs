@@ -1,0 +1,30 @@
+//! How much of each lab test `cargo test` runs.
+
+use biglock_doubles::sweep;
+
+use super::{Test, giving_way, run, timeout_ranges};
+use crate::chosen_seeds::are_seeds_chosen;
+
+/// Runs a fixed sample of a test's seeds or cells. With `BIGLOCK_FULL_TESTS=1`, `BIGLOCK_SEED` or
+/// `BIGLOCK_SEEDS`, it is the same as [`run`].
+pub fn run_at_chosen_depth(test: &Test) {
+    if sweep::is_full() || are_seeds_chosen() {
+        run(test);
+    } else {
+        run(&sampled(*test));
+    }
+}
+
+fn sampled(mut test: Test) -> Test {
+    // These tests are quick, and derive some of their cases from the seed.
+    let keeps_seeds = test.name.starts_with("succession::") || test.name.starts_with("degraded::");
+    if !keeps_seeds {
+        test.seeds = test.seeds.div_ceil(25);
+    }
+    test.run = match test.name {
+        "giving_way::every_combination_of_hung_parts" => giving_way::check_sample,
+        "timeout_ranges::every_range_elects_a_leader" => timeout_ranges::check_sample,
+        _ => test.run,
+    };
+    test
+}
