@@ -15,7 +15,7 @@ verify *ARGS:
 verify-small *ARGS:
     cargo verify-small "$@"
 
-# Run all tests.
+# Run all tests. Slow sweeps run a sample, unless BIGLOCK_FULL_TESTS=1 is set.
 test *ARGS:
     cargo test --workspace "$@"
 
