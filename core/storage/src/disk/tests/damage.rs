@@ -1,5 +1,7 @@
 //! Damaged files.
 
+use biglock_doubles::sweep;
+
 use super::*;
 
 /// Opens a folder that may be damaged, and returns its contents. If it is refused, the error names
@@ -30,6 +32,7 @@ fn reopen(disk: &FakeDisk, name: &str) -> Option<(Stored, Option<String>)> {
 /// crashed during the write.
 #[test]
 fn a_record_that_is_cut_off_at_any_byte_is_dropped_and_reported() {
+    let cuts = if sweep::is_full() { 400 } else { 40 };
     for number in 0..life().len() {
         let (before, storage) = lived(ONE, number);
         let begin = storage.segment.end as usize;
@@ -52,7 +55,7 @@ fn a_record_that_is_cut_off_at_any_byte_is_dropped_and_reported() {
         };
         let states = states(life());
         for at in (begin..=end)
-            .step_by((end - begin).div_ceil(400))
+            .step_by((end - begin).div_ceil(cuts))
             .chain([end])
         {
             for longer in [false, true] {
@@ -101,6 +104,7 @@ fn begun(before: &[u8], now: &[u8]) -> Vec<u8> {
 /// Bytes that no checksum covers are not used.
 #[test]
 fn damage_never_hides_an_acknowledged_write() {
+    let offsets = if sweep::is_full() { 300 } else { 100 };
     let expected = states(life()).pop().unwrap();
     for segments in ALL_SEGMENTS {
         let (disk, storage) = lived(segments, life().len());
@@ -125,7 +129,7 @@ fn damage_never_hides_an_acknowledged_write() {
                 }
             };
             check("missing".into(), None);
-            for at in (0..whole.len()).step_by(whole.len().div_ceil(300)) {
+            for at in (0..whole.len()).step_by(whole.len().div_ceil(offsets)) {
                 let mut flipped = whole.clone();
                 flipped[at] ^= 1 << (at % 8);
                 check(format!("byte {at}"), Some(&flipped));

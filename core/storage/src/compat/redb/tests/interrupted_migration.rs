@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use biglock_doubles::sweep;
+
 use crate::compat::redb::migration::{self, DATABASE, OldContents};
 use crate::disk::files::Folder;
 use crate::disk::log::write_numbers::WriteNumbers;
@@ -45,7 +47,12 @@ fn old_folder(writes: usize) -> FakeDisk {
 #[test]
 fn a_crash_during_the_move_leaves_all_contents() {
     let mut random = fastrand::Rng::with_seed(3);
-    for writes in [0, 1, 4, 7, 10] {
+    let histories: &[_] = if sweep::is_full() {
+        &[0, 1, 4, 7, 10]
+    } else {
+        &[0, 7]
+    };
+    for &writes in histories {
         let disk = old_folder(writes);
         let mut storage = open_old(&disk, writes).unwrap();
         let expected = contents(writes).stored;
