@@ -3,6 +3,10 @@
 //!
 //! The calls go to the leader, and to the members of that majority which are linked with it. Raft
 //! keeps a leader outside the majority for as long as that leader can commit.
+//!
+//! Such a leader may have corrupt or hung files, which it notices only when it needs to read them.
+//! That can happen at any time, and the leader is then supposed to step down. The check starts over
+//! in this case, but only once.
 
 use std::time::Duration;
 
@@ -30,9 +34,33 @@ enum SharedFault {
     SlowDisks,
 }
 
+/// A call that has failed, or during which the leader has lost its term.
+struct FailedCall {
+    leader: NodeId,
+    message: String,
+}
+
 impl Swarm {
     /// Checks the rule for a majority that was just healed. Returns the leader.
     pub(super) fn expect_progress(&mut self, majority: &Majority) -> NodeId {
+        let mut result = self.check_progress(majority);
+        if let Err(failure) = &result
+            && !majority.contains(&failure.leader)
+            && self.steps_down_for_its_files(failure.leader)
+        {
+            result = self.check_progress(majority);
+        }
+        result.unwrap_or_else(|failure| panic!("{}", failure.message))
+    }
+
+    /// A leader with corrupt files first transfers its leadership, and rejects calls meanwhile.
+    fn steps_down_for_its_files(&mut self, leader: NodeId) -> bool {
+        let disk = self.sim.disk(leader);
+        (disk.has_failed() || disk.files_hang())
+            && self.sim.run_until(TIMEOUT, |sim| !sim.leads(leader))
+    }
+
+    fn check_progress(&mut self, majority: &Majority) -> Result<NodeId, FailedCall> {
         use SharedFault::*;
         let fault = self.choose(&[HungFiles, HungFiles, FullDisks, SlowDisks]);
         let fault = self.one_in(4).then_some(fault);
@@ -49,21 +77,21 @@ impl Swarm {
         let served: Vec<NodeId> = majority.iter().copied().filter(is_served).collect();
         let end = self.sim.now() + SERVICE;
         while self.sim.now() < end {
-            self.expect_success(leadership, leader, "a write", write());
-            self.expect_success(leadership, leader, "a confirmation", Call::Confirm);
+            self.check_call(leadership, leader, "a write", write())?;
+            self.check_call(leadership, leader, "a confirmation", Call::Confirm)?;
             for &id in &served {
-                self.expect_success(leadership, id, "a read", Call::Read);
+                self.check_call(leadership, id, "a read", Call::Read)?;
                 if fault.is_none() && self.one_in(16) {
-                    self.expect_success(leadership, id, "a snapshot", Call::Snapshot);
+                    self.check_call(leadership, id, "a snapshot", Call::Snapshot)?;
                 }
             }
             self.sim.run_for(TIMEOUT);
         }
-        self.expect_success(leadership, leader, "a write", write());
+        self.check_call(leadership, leader, "a write", write())?;
         let context = &mut self.sim.context;
         context.reaches(Reached::LeaderInMajority, majority.contains(&leader));
         context.reaches(Reached::LeaderOutsideMajority, !majority.contains(&leader));
-        leader
+        Ok(leader)
     }
 
     /// Lets the fixed time pass. Only a write reveals a hung disk, so the leaders get some.
@@ -92,13 +120,13 @@ impl Swarm {
     }
 
     /// Makes a call that must succeed under this leader.
-    fn expect_success(
+    fn check_call(
         &mut self,
         (leader, term): (NodeId, Term),
         id: NodeId,
         what: &str,
         call: Call,
-    ) {
+    ) -> Result<(), FailedCall> {
         let stays = |sim: &Sim| sim.leader() == Some(leader) && sim.term(leader) == term;
         if let Some(node) = &mut self.machine(id).node {
             node.callers.follow_next_call();
@@ -111,15 +139,17 @@ impl Swarm {
         if is_accepted {
             (self.sim).run_until(SERVICE, |sim| has_succeeded(sim) || !stays(sim));
         }
-        assert!(
-            stays(&self.sim),
-            "a healed majority does not keep its leader after {WAIT:?}: {leader} loses {term}"
-        );
-        assert!(
-            has_succeeded(&self.sim),
-            "a healed majority does not serve after {WAIT:?}: {what} at {id} {}",
-            if is_accepted { "fails" } else { "is refused" }
-        );
+        let message = if !stays(&self.sim) {
+            format!(
+                "a healed majority does not keep its leader after {WAIT:?}: {leader} loses {term}"
+            )
+        } else if !has_succeeded(&self.sim) {
+            let outcome = if is_accepted { "fails" } else { "is refused" };
+            format!("a healed majority does not serve after {WAIT:?}: {what} at {id} {outcome}")
+        } else {
+            return Ok(());
+        };
+        Err(FailedCall { leader, message })
     }
 }
 
