@@ -58,12 +58,12 @@ impl Raft {
         self.membership.join.0.was_added || !self.settings.members.is_empty()
     }
 
-    /// Records what the first AppendEntries shows of the leader's log. While this node's log is
-    /// empty, later messages count too, because the operator may have abandoned the first attempt
-    /// to add the node.
+    /// Records what the first AppendEntries shows of the leader's log. While a joining node's log
+    /// is empty, later messages count too, because the operator may have abandoned the first
+    /// attempt to add the node.
     pub(crate) fn record_join_target(&mut self, prev_index: u64, leader_commit: u64) {
         let (known, is_empty) = (self.membership.join.0.target, self.log.last().index == 0);
-        if known.is_some() && !is_empty {
+        if known.is_some() && (!is_empty || self.has_been_member()) {
             return;
         }
         let mut target = known.unwrap_or_default();
