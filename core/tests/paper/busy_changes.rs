@@ -202,19 +202,25 @@ fn a_failed_learner_is_rejected_one_round_trip_after_it_lacks_1000_entries() {
     }
 }
 
-/// If the wait ended at once, the promotion could be rejected a moment later.
-#[test]
-fn after_a_burst_the_caller_waits_for_the_reply_of_the_learner() {
+/// A single voter whose steady load has just ended with a burst of 2,000 commands.
+fn after_burst(commands_per_ms: u64, learner_rtt_ms: u64) -> BusyCluster {
     let mut busy = BusyCluster::start(Load {
         voters: 1,
-        commands_per_ms: 0,
+        commands_per_ms,
         voter_rtt_ms: 0,
-        learner_rtt_ms: 2,
+        learner_rtt_ms,
     });
     busy.load.commands_per_ms = 2000;
     busy.run(1);
-    assert!(!busy.is_ready());
     busy.load.commands_per_ms = 0;
+    busy
+}
+
+/// If the wait ended at once, the promotion could be rejected a moment later.
+#[test]
+fn after_a_burst_the_caller_waits_for_the_reply_of_the_learner() {
+    let mut busy = after_burst(0, 2);
+    assert!(!busy.is_ready());
     busy.run(4);
     assert!(busy.is_ready());
 }
@@ -222,15 +228,8 @@ fn after_a_burst_the_caller_waits_for_the_reply_of_the_learner() {
 /// The reply to an earlier command arrives while the burst is still in flight.
 #[test]
 fn a_caller_waits_for_a_learner_that_is_slow_to_write_a_burst() {
-    let mut busy = BusyCluster::start(Load {
-        voters: 1,
-        commands_per_ms: 1,
-        voter_rtt_ms: 0,
-        learner_rtt_ms: 4,
-    });
-    busy.load.commands_per_ms = 2000;
-    busy.run(1);
-    (busy.load.commands_per_ms, busy.cluster.stuck) = (0, Some(3));
+    let mut busy = after_burst(1, 4);
+    busy.cluster.stuck = Some(3);
     for _ in 0..20 {
         assert!(!busy.is_ready());
         busy.run(1);

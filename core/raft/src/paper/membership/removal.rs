@@ -29,7 +29,7 @@ pub(super) struct JoinProgress {
 struct JoinTarget {
     /// The log reached at least this far.
     end: Position,
-    /// The leader's commit index. It stops replicating to a node once that node's removal is
+    /// The leader's commit index. A leader stops replicating to a node once that node's removal is
     /// committed, so a removal of this node comes after this index.
     commit: u64,
 }
@@ -38,8 +38,8 @@ impl Raft {
     /// Whether this node was removed from its cluster, according to its log or to the voters.
     ///
     /// A removal can go unreported: on a learner that missed it, and on a joined node that
-    /// restarted after compacting its own removal into a snapshot. If a joined node's storage has
-    /// no ID, a restart during the removal can have the same effect.
+    /// restarted after compacting its own removal into a snapshot. If a joined node's data
+    /// directory is not registered, a restart during the removal can have the same effect.
     pub fn is_removed(&self) -> bool {
         let since = self.removed_since(self.id());
         self.membership.reported_removed || since.is_some_and(|since| self.follows_addition(since))
@@ -67,7 +67,8 @@ impl Raft {
             return;
         }
         let mut target = known.unwrap_or_default();
-        // A member that has merely restarted is already past its addition.
+        // A member that has merely restarted is already past its addition, so it keeps the default
+        // target, which every removal passes. Any other node may be joining, or joining again.
         if is_empty || !self.has_been_member() || self.removed_since(self.id()).is_some() {
             let (term, index) = (self.term(), prev_index);
             target.end = target.end.max(Position { term, index });
