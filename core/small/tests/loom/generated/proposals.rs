@@ -31,7 +31,8 @@ pub const PROPOSALS: Model = Model {
     goals: &[],
     size: 3,
     body: |cluster| {
-        let scenario = cluster.choose(&[race_at_start, race_at_end, race_across_terms]);
+        let scenarios = [race_at_start, race_at_end, race_across_terms];
+        let scenario = cluster.choose(&scenarios);
         if let Some(node) = scenario(cluster) {
             happen_in_turn(cluster, &node, &[Heartbeat, Election, Heartbeat]);
         }
