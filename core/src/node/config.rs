@@ -194,6 +194,9 @@ impl Config {
     /// Default settings for a node that waits until it is added to an existing cluster, with
     /// [`Node::change_members`](crate::Node::change_members) on that cluster's leader. It knows no
     /// members until a leader sends them, and starts no election before that.
+    ///
+    /// A new node needs an empty storage and **an ID that the cluster has never used**, even if it
+    /// replaces a removed node. See [`Change::AddLearner`](crate::Change::AddLearner).
     pub fn joining(id: u64) -> Config {
         Config {
             joins: true,

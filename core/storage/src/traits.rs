@@ -75,6 +75,9 @@ pub trait Storage: Send {
     /// The identity lets the cluster detect and reject a node whose storage was lost or replaced.
     /// The default is `None`, which disables that protection.
     ///
+    /// An identity does not make it safe to reuse a node ID. With or without identities, a
+    /// replacement needs an empty storage and a node ID that the cluster has never used.
+    ///
     /// # Errors
     /// If it cannot be read, or a new one cannot be written.
     fn identity(&mut self, _: &Outside) -> Result<Option<Identity>, StorageError> {

@@ -202,6 +202,7 @@ fn a_node_is_added_leads_and_another_is_removed() {
     let old = cluster.node(1, 3, &[]);
     let back = add(&cluster);
     back.failed_with(&["before it was removed", "an empty --data directory"]);
+    back.failed_with(&["an --id that this cluster has never used"]);
     old.signal(Signal::KILL);
     old.ended();
     fs::remove_dir_all(cluster.folder.path().join("1")).expect("the node has stopped");

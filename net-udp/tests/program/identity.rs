@@ -46,7 +46,7 @@ fn a_node_without_its_folder_is_refused_until_it_is_added_again() {
     let [first, _, third, _] = cluster.addresses.as_slice() else {
         panic!("three addresses and a spare one");
     };
-    let remedy = "remove the node from the cluster and add it again";
+    let remedy = "remove the node from the cluster, and add a node with a new ID";
     wait_for_status(third, &["knows this node by another data folder", remedy]);
     wait_for_status(first, &["refuses", "node 3 has another data folder"]);
     // Its clients learn the reason, too.
@@ -54,6 +54,7 @@ fn a_node_without_its_folder_is_refused_until_it_is_added_again() {
     let ended = run_until(&["get", "a", &servers, "--timeout-ms=1500"], remedy);
     ended.exited_with(5, &["node 3 has no leader", "another data folder", remedy]);
 
+    // The advice asks for a new ID, but a reused one is not refused.
     cluster.run(&["members", "remove", "3"]).succeeded();
     drop(empty);
     fs::remove_dir_all(&folder).unwrap();

@@ -138,16 +138,20 @@ impl fmt::Display for NoLeader {
                     // The node may have been started from an outdated copy of its data directory.
                     // Do not advise returning to the original directory. The original lacks any
                     // votes cast since the switch, so the cluster rejects it too.
-                    ". Remove this node from the cluster and add it again with an empty folder"
+                    ". Remove this node from the cluster, and add a node with a new ID and an \
+                     empty folder"
                 } else if any(Mismatch::ThisFolder) {
                     ". Start this node with the folder that it had; if that is lost, remove the \
-                     node from the cluster and add it again with an empty one"
+                     node from the cluster, and add a node with a new ID and an empty folder"
                 } else if any(Mismatch::NoMember) {
-                    ". To make it a member, start it with an empty folder so that it joins, and \
-                     add it to the cluster"
+                    ". To make it a member, start it as a joining node with a new ID and an empty \
+                     folder, and add it to the cluster"
                 } else {
-                    ". If the cluster was created anew, start this node with an empty folder; \
-                     otherwise check the addresses of the nodes"
+                    // An initial member that has never run has no predecessor, so it keeps its ID.
+                    // The new cluster may also need its vote to elect the first leader.
+                    ". To join that cluster, this node needs an empty folder and a new ID (an \
+                     initial member that has never run there keeps its ID); otherwise check the \
+                     addresses of the nodes"
                 })
             }
         }

@@ -290,7 +290,7 @@ pub enum ResumeError {
         "the state machine is ahead of the log: it has applied entry {state}, and the log ends at \
          entry {log}. The storage is new, or older than the state: start the node with the \
          storage that belongs to this state. If that storage is lost, remove the node from its \
-         cluster, and add it again with an empty storage and an empty state"
+         cluster, and add a node with a new ID, an empty storage and an empty state"
     )]
     #[non_exhaustive]
     Ahead {

@@ -53,7 +53,7 @@ use crate::{LogReader, SnapshotStore, Storage, StorageError};
 /// **Do not delete or roll back a member's data directory.** A node that restarts without its data,
 /// or with an old copy, may vote twice in a term and forget entries that it acknowledged. The
 /// cluster rejects such a node if it can [detect](Storage::identity) the loss. Remove the node from
-/// the cluster, and add it again with an empty directory.
+/// the cluster, and add a node with a new ID and an empty directory.
 pub struct DiskStorage {
     pub(super) shared: Shared,
     pub(super) numbers: WriteNumbers,

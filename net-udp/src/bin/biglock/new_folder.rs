@@ -109,7 +109,7 @@ impl Drop for NewFolder {
 pub fn next_steps(id: NodeId, folder: &Path) -> String {
     format!(
         "Start {id} with `--data {}` and only itself in `--peers`. Then start each other node with \
-         `--join` and an empty data directory, and add it as a member.",
+         `--join`, a new ID and an empty data directory, and add it as a member.",
         shell::path(folder)
     )
 }

@@ -104,7 +104,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     // (which sets `scratch`) are expected to start empty.
     if is_new && settings.scratch.is_none() {
         let check = if node.status().members.is_empty() {
-            "is already a member, remove it from the cluster before you add it."
+            "has run in this cluster before, stop it now, remove it, and add a node with a new ID \
+             and an empty folder."
         } else {
             "ran before, stop it now: its vote and log are missing."
         };

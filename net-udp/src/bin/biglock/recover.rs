@@ -23,7 +23,7 @@ use folder_copy::Source;
 ///
 /// This disaster recovery copies the data to a new directory, verifies the copy, and makes the node
 /// its only member. The old directory is not modified. Start the node with the new directory, then
-/// add new nodes with --join and empty data directories.
+/// add new nodes with --join, empty data directories and IDs that the old cluster never used.
 ///
 /// All log entries are kept, because any of them may have been acknowledged to a client. Writes
 /// that only the lost nodes had will be missing. If several data directories survived, recover each

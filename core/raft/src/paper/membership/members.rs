@@ -35,6 +35,10 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Change {
     /// Adds a node as a learner: it receives the log, but does not vote yet.
+    ///
+    /// The node needs an empty storage and **an ID that the cluster has never used**. A former
+    /// member's ID is not refused, but is unsafe: until the new node has caught up, it can vote or
+    /// campaign as that member. This can elect a second leader and lose committed entries.
     AddLearner {
         /// The ID of the node to add.
         id: NodeId,

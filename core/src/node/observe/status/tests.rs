@@ -79,15 +79,17 @@ fn a_mismatch_has_a_remedy_that_works() {
         // After a copy was used, the folder that it had is refused, too.
         (
             Mismatch::ThisLost,
-            "Remove this node from the cluster and add it again",
+            "Remove this node from the cluster, and add a node with a new ID",
         ),
         (
             Mismatch::NoMember,
-            "start it with an empty folder so that it joins",
+            "start it as a joining node with a new ID",
         ),
         (Mismatch::OtherCluster, "check the addresses of the nodes"),
     ] {
         let text = NoLeader::Mismatched(BTreeMap::from([(NodeId(1), why)])).to_string();
-        assert!(text.contains(remedy), "{text}");
+        for words in [remedy, "a new ID", "an empty folder"] {
+            assert!(text.contains(words), "{text}");
+        }
     }
 }

@@ -35,6 +35,9 @@ pub struct Members {
 enum Action {
     /// Add a node that was started with `biglock node --join`
     ///
+    /// The node needs an empty data directory and an ID that the cluster has never used, even if it
+    /// replaces a removed node.
+    ///
     /// The node joins as a non-voting learner, and is promoted to voter once it has caught up with
     /// the log. If the node does not respond yet, the command retries until the timeout. After the
     /// promotion, it waits for the node to load its state; if that wait times out, it succeeds with
@@ -164,7 +167,8 @@ fn relocate(cluster: &Cluster, client: &mut Client, node: &Peer) -> anyhow::Resu
     let (members, _) = client.members()?;
     ensure!(
         members.contains_key(&id),
-        "it is not a member: add it with {}",
+        "it is not a member: add it with {}; a node that was removed needs a new ID and an empty \
+         data directory",
         hint(cluster, "add", node)
     );
     check_not_hidden(addr, &members)?;
@@ -286,7 +290,7 @@ fn make_voter(
         ensure!(
             status.members.is_empty() && status.learners.is_empty(),
             "it already has members, from another cluster or from before it was removed: start it \
-             with --join and with an empty --data directory"
+             with --join, an --id that this cluster has never used, and an empty --data directory"
         );
         client.change_members(learner)?;
     }

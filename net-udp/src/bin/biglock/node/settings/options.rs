@@ -72,7 +72,8 @@ pub struct NodeOptions {
     #[arg(long, value_name = "ID=ADDR")]
     pub peers: Option<Vec<Peers>>,
     /// Wait until `biglock members add` adds this node to a running cluster. List the nodes of that
-    /// cluster in `--peers`
+    /// cluster in `--peers`. A new node needs an empty data directory and an ID that the cluster
+    /// has never used
     #[arg(long)]
     pub join: bool,
     /// The largest datagram to send, in bytes, up to 65507. Larger messages are sent in fragments
