@@ -16,9 +16,10 @@ use biglock_base::codec;
 use biglock_raft::{Identity, NodeId, StorageId};
 
 use super::error::{damaged, refused, unreadable, unwritable};
-use super::files::Folder;
+use super::files::{File, Folder};
 use super::log::record::checksum_of;
 use crate::StorageError;
+use crate::error::means_no_room;
 
 const FILE: &str = "identity.biglock";
 /// The temporary name of a new identity file, until it is durable.
@@ -27,7 +28,7 @@ const UNFINISHED: &str = "identity.new";
 const MAGIC: &[u8; 16] = b"biglock-identity";
 const VERSION: u8 = 1;
 
-/// Reads the identity. Creates one if the folder has none.
+/// Reads the identity, and makes it durable. Creates one if the folder has none.
 pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, StorageError> {
     let path = folder.path(FILE);
     let mut file = match folder.open(FILE) {
@@ -46,6 +47,8 @@ pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, Storag
     };
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes).map_err(unreadable(&path))?;
+    // Windows may refuse to replace an open file.
+    drop(file);
     let Some((version, checksum, payload)) = split(&bytes) else {
         return Err(damaged(&path, "it is not a Biglock identity file"));
     };
@@ -63,7 +66,23 @@ pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, Storag
             format!("it belongs to {owner}, and this is {node}; move only whole data directories");
         return Err(refused(&path, why));
     }
+    rewrite(folder, &bytes).map_err(unwritable(&path))?;
     Ok(identity)
+}
+
+/// Writes the file again. If the previous process failed to fsync the directory, its rename may
+/// exist only in the kernel's cache, even after another fsync has succeeded.
+///
+/// A node must be able to start on a full disk. It then relies on the directory fsync made when the
+/// storage was opened, which is enough unless an fsync has failed.
+fn rewrite(folder: &dyn Folder, bytes: &[u8]) -> io::Result<()> {
+    match write_unfinished(folder, bytes) {
+        Err(error) if means_no_room(&error) => {
+            let _ = folder.remove(UNFINISHED);
+            Ok(())
+        }
+        file => publish(folder, file?),
+    }
 }
 
 /// Replaces the identity, and returns when it is durable.
@@ -71,8 +90,17 @@ pub(super) fn write(folder: &dyn Folder, node: NodeId, identity: &Identity) -> i
     let payload = codec::encode(&(node, identity));
     let checksum = checksum_of(0, &payload).to_be_bytes();
     let bytes = [MAGIC.as_slice(), &[VERSION], &checksum, &payload].concat();
+    publish(folder, write_unfinished(folder, &bytes)?)
+}
+
+fn write_unfinished(folder: &dyn Folder, bytes: &[u8]) -> io::Result<Box<dyn File>> {
     let mut file = folder.create(UNFINISHED)?;
-    file.write_at(0, &bytes)?;
+    file.write_at(0, bytes)?;
+    Ok(file)
+}
+
+/// Makes the unfinished file durable under its final name.
+fn publish(folder: &dyn Folder, mut file: Box<dyn File>) -> io::Result<()> {
     file.sync()?;
     folder.rename(UNFINISHED, FILE)?;
     folder.sync()
