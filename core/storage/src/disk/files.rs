@@ -117,7 +117,7 @@ fn file_id(path: &Path) -> io::Result<FileId> {
 impl RealFolder {
     /// Durably creates the directory and its parents, if they do not exist.
     pub(crate) fn make(path: &Path) -> io::Result<RealFolder> {
-        make(path)?;
+        make(path, &mut sync)?;
         // Make the path absolute, in case the process later changes its working directory.
         let path = path::absolute(path)?;
         Ok(RealFolder { path, anchor: None })
@@ -214,8 +214,11 @@ fn create_private(folder: &Path) -> io::Result<()> {
     builder.create(folder)
 }
 
-/// Creates the directory and any missing ancestors, and fsyncs the parent of each new directory.
-fn make(folder: &Path) -> io::Result<()> {
+/// A function that fsyncs a directory. Tests replace it.
+type SyncFolder<'a> = &'a mut dyn FnMut(&Path) -> io::Result<()>;
+
+/// Creates the directory and any missing ancestors, and makes the whole path durable.
+fn make(folder: &Path, sync: SyncFolder<'_>) -> io::Result<()> {
     if folder.as_os_str().is_empty() {
         return Err(io::Error::new(ErrorKind::InvalidInput, "its path is empty"));
     }
@@ -224,6 +227,10 @@ fn make(folder: &Path) -> io::Result<()> {
         // The last ancestor of a relative path is the empty path, meaning the working directory.
         .take_while(|path| !path.as_os_str().is_empty() && !path.is_dir())
         .collect();
+    // The lock file is created after this function has succeeded, so it marks a durable path.
+    if !folder.join(LOCK).exists() {
+        sync_ancestors(missing.last().map_or(folder, |first| above(first)), sync)?;
+    }
     for path in missing.into_iter().rev() {
         match create_private(path) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
@@ -232,7 +239,35 @@ fn make(folder: &Path) -> io::Result<()> {
                 let what = format!("{} exists and is not a directory", path.display());
                 return Err(io::Error::new(ErrorKind::AlreadyExists, what));
             }
-            _ => sync(above(path))?,
+            Err(_) => sync(above(path))?,
+            // Retrying a failed fsync proves nothing, so the next attempt must start over.
+            Ok(()) => sync(above(path)).inspect_err(|_| drop(fs::remove_dir(path)))?,
+        }
+    }
+    Ok(())
+}
+
+/// Fsyncs the ancestors of an existing directory, within its file system. The directory may have
+/// just been created without an fsync, by `mkdir -p` or by a process that was killed.
+///
+/// Skips ancestors that this process cannot fsync, because a node needs no access to them.
+fn sync_ancestors(folder: &Path, sync: SyncFolder<'_>) -> io::Result<()> {
+    use ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    const SKIPPED: [ErrorKind; 4] = [
+        InvalidInput,
+        PermissionDenied,
+        ReadOnlyFilesystem,
+        Unsupported,
+    ];
+    let Ok(folder) = folder.canonicalize() else {
+        return Ok(());
+    };
+    let device = |path: &Path| file_id(path).ok().map(|(device, _)| device);
+    let (own, ancestors) = (device(&folder), folder.ancestors().skip(1));
+    for path in ancestors.take_while(|path| device(path) == own) {
+        match sync(path) {
+            Err(error) if SKIPPED.contains(&error.kind()) => {}
+            synced => synced?,
         }
     }
     Ok(())
@@ -287,5 +322,54 @@ impl FileLock {
 impl Drop for FileLock {
     fn drop(&mut self) {
         let _ = self.0.unlock();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_path_of_an_unused_directory_is_made_durable() {
+        for existing in ["", "a", "a/b", "a/b/data"] {
+            let temporary = tempfile::tempdir().unwrap();
+            let root = temporary.path().canonicalize().unwrap();
+            fs::create_dir_all(root.join(existing)).unwrap();
+            let mut synced = Vec::new();
+            let mut sync = |path: &Path| {
+                synced.push(path.to_owned());
+                Ok(())
+            };
+            make(&root.join("a/b/data"), &mut sync).unwrap();
+            for parent in ["", "a", "a/b"] {
+                assert!(synced.contains(&root.join(parent)), "{synced:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_unreadable_ancestor_is_skipped_but_a_failed_fsync_is_an_error() {
+        let root = tempfile::tempdir().unwrap();
+        make(
+            root.path(),
+            &mut |_| Err(ErrorKind::PermissionDenied.into()),
+        )
+        .unwrap();
+        make(root.path(), &mut |_| Err(ErrorKind::Other.into())).unwrap_err();
+    }
+
+    #[test]
+    fn a_new_directory_is_removed_after_a_failed_fsync() {
+        let root = tempfile::tempdir().unwrap();
+        let data = root.path().join("data");
+        let mut sync = |_: &Path| {
+            if data.exists() {
+                Err(ErrorKind::Other.into())
+            } else {
+                Ok(())
+            }
+        };
+        make(&data, &mut sync).unwrap_err();
+        assert!(!data.exists());
     }
 }
