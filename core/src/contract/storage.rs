@@ -50,8 +50,8 @@ const RUNS: &str = "the check can start a thread";
 /// flushed on drop. It skips this step if a lock makes that call fail, panic or block. If your
 /// storage holds such a lock, implement [`Storage::release_locks`] to enable the step.
 ///
-/// The check cannot simulate a power failure, so it detects neither a missing fsync nor a
-/// non-atomic batch.
+/// The check cannot simulate a power failure, so it detects neither a non-atomic batch nor a
+/// missing fsync, whether in `write` or in [`load`](Storage::load).
 ///
 /// ```
 /// use biglock::{DiskStorage, contract::check_storage};

@@ -24,7 +24,8 @@ use super::error::StorageError;
 ///
 /// # Example
 ///
-/// A storage that keeps every batch. A real one appends the bytes to a file, and calls fsync.
+/// A storage that keeps every batch. A real one appends the bytes to a file, and calls fsync. Its
+/// `load` must also drop a torn last record, and [make the rest durable](Storage::load).
 ///
 /// ```
 /// use biglock::{Batch, HardState, Outside, Storage, StorageError, Stored, Term, codec};
@@ -56,8 +57,14 @@ use super::error::StorageError;
 pub trait Storage: Send {
     /// Returns the contents. Called once, before the first write.
     ///
+    /// **Everything returned must be durable,** because the node acknowledges loaded entries and
+    /// votes without writing them again. If the previous process ended during a `write`, that batch
+    /// may be readable although it is only in the page cache. So write the data of the last batch
+    /// again, and fsync it, including any new directory entry. An fsync alone is enough after a
+    /// killed process, but not after a failed fsync, which can mark unwritten pages as clean.
+    ///
     /// # Errors
-    /// If they cannot be read. The node does not start.
+    /// If the contents cannot be read or made durable. The node does not start.
     fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError>;
 
     /// Writes a batch atomically, and returns when it is durable: it must survive a crash of the
@@ -70,7 +77,8 @@ pub trait Storage: Send {
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError>;
 
     /// The identity of this storage: a random ID chosen when it was created, and the latest
-    /// [`Batch::registry`]. A node calls this once, after [`load`](Storage::load).
+    /// [`Batch::registry`]. A node calls this once, after [`load`](Storage::load). As with `load`,
+    /// the result must be durable.
     ///
     /// The identity lets the cluster detect and reject a node whose storage was lost or replaced.
     /// The default is `None`, which disables that protection.
@@ -165,6 +173,10 @@ impl<S: Storage + ?Sized> Storage for Box<S> {
 /// A snapshot becomes the node's current one when a [`Batch`] that refers to it is written. On a
 /// restart, the storage may delete any snapshot that is not yet current or has been superseded.
 ///
+/// A batch refers to a snapshot only after `save` or `complete` has succeeded, so the current
+/// snapshot needs no fsync on a restart. Any other file that the store finds may exist only in the
+/// page cache, even under its final name.
+///
 /// The store lives as long as the node's handle, which can outlive the storage. It must therefore
 /// not keep a directory locked after the storage is dropped.
 ///
@@ -228,6 +240,7 @@ pub trait SnapshotStore: Send + Sync {
     fn receive(&self, so_far: &PartialSnapshot, chunk: &[u8]) -> Result<(), StorageError>;
 
     /// Completes a received snapshot and makes it durable. Called after the last chunk is written.
+    /// The chunks that were received before a restart must become durable too.
     ///
     /// # Errors
     /// If the snapshot is not certain to be durable.
@@ -238,6 +251,9 @@ pub trait SnapshotStore: Send + Sync {
     ///
     /// Report at least one byte as missing, even if all data has arrived, because the node
     /// completes a snapshot only when it receives a chunk.
+    ///
+    /// Report only bytes that are known to be intact. A file's length does not prove that after a
+    /// power failure, and nor does its content after a failed fsync. `None` is always safe.
     fn partial(&self) -> Option<PartialSnapshot>;
 
     /// Checks that the storage's files have not been deleted or moved, so that a restart would find

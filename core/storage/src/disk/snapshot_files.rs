@@ -25,7 +25,8 @@ use crate::{LogReader, SnapshotStore, Storage, StorageError};
 /// Without this wrapper, a snapshot's data is part of a [`Batch`], so it blocks all writes of
 /// entries and votes until it is durable. With the wrapper, background threads write the data to a
 /// file, and your storage receives only the snapshot's metadata. `load` must return that snapshot
-/// like any other.
+/// like any other. The wrapper then deletes the older snapshots, so what your storage loads
+/// [must be durable](Storage::load).
 ///
 /// ```
 /// use biglock::{MemoryStorage, WithSnapshotFiles};

@@ -1,0 +1,164 @@
+//! Whatever a storage has loaded survives a power failure, even if the previous process never
+//! finished writing it.
+
+// A verbatim copy of the manual's code.
+#[rustfmt::skip]
+mod manual;
+
+use std::sync::Arc;
+
+use biglock::disk_parts::Sizes;
+use biglock::raft::{ClusterId, Registry};
+use biglock::{
+    Batch, Clock, DiskStorage, NodeId, Outside, Storage, StorageError, Stored, WithSnapshotFiles,
+};
+use biglock_doubles::data_folder::{log_and_snapshot, state};
+use biglock_doubles::disk::{FakeDisk, Folder, State};
+
+type Opened<S> = Result<S, StorageError>;
+
+/// The parts of `std::fs` that the manual's storage uses, on a fake disk.
+mod fs {
+    use std::cell::RefCell;
+    use std::io::{self, Read, Write};
+    use std::path::Path;
+
+    use biglock_doubles::disk::{self, FakeDisk, Folder};
+
+    thread_local!(pub(super) static DISK: RefCell<FakeDisk> = RefCell::default());
+
+    fn name(path: &impl AsRef<Path>) -> &str {
+        path.as_ref().to_str().unwrap()
+    }
+
+    pub(super) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        File::open(path)?.0.unwrap().read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    pub(super) fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
+        DISK.with_borrow(|disk| disk.rename(name(&from), name(&to)))
+    }
+
+    /// An open file, or `None` for the directory, whose path is empty.
+    pub(super) struct File(Option<Box<dyn disk::File>>);
+
+    impl File {
+        pub(super) fn create(path: impl AsRef<Path>) -> io::Result<File> {
+            DISK.with_borrow(|disk| Ok(File(Some(disk.create(name(&path))?))))
+        }
+
+        pub(super) fn open(path: impl AsRef<Path>) -> io::Result<File> {
+            match name(&path) {
+                "" => Ok(File(None)),
+                name => DISK.with_borrow(|disk| Ok(File(Some(disk.open(name)?)))),
+            }
+        }
+
+        pub(super) fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+            self.0.as_mut().unwrap().write_all(bytes)
+        }
+
+        pub(super) fn sync_all(&mut self) -> io::Result<()> {
+            match &mut self.0 {
+                Some(file) => file.sync(),
+                None => DISK.with_borrow(FakeDisk::sync),
+            }
+        }
+    }
+}
+
+fn disk_storage(disk: &FakeDisk) -> Opened<DiskStorage> {
+    let folder = Arc::new(disk.clone());
+    DiskStorage::open_in(folder, NodeId(1), Sizes::default(), Clock::manual())
+}
+
+fn load(storage: &mut impl Storage) -> Result<Stored, StorageError> {
+    let outside = Outside::claim("test");
+    let stored = storage.load(&outside)?;
+    Ok(stored.with_identity(storage.identity(&outside)?))
+}
+
+/// Starts with an empty storage, and writes entries, a snapshot and a registry.
+fn fill(mut storage: impl Storage) -> Result<(), StorageError> {
+    let mut last = Batch::new(state(9, None));
+    last.registry = load(&mut storage)?.identity.map(|identity| {
+        let (cluster, folders) = (ClusterId(7), [(NodeId(1), Some(identity.folder))].into());
+        (3, Registry { cluster, folders })
+    });
+    let mut batches = log_and_snapshot().into_iter().chain([last]);
+    batches.try_for_each(|batch| storage.write(&Outside::claim("test"), batch))
+}
+
+/// Ends a process at each of its fsyncs, either by killing it or by failing the fsync. Then
+/// restarts the process, and cuts the power.
+fn check<S: Storage>(open: impl Fn(&FakeDisk) -> Opened<S>) {
+    let restart = |left: State, cause: &str| {
+        let disk = FakeDisk::new(left);
+        let loaded = load(&mut open(&disk).unwrap()).unwrap();
+        let state = disk.state();
+        // The disk keeps one of the pending changes or, in the last round, none.
+        for kept in 0..=state.pending() {
+            let disk = FakeDisk::new(state.crashed(|change, _| change == kept));
+            let found = load(&mut open(&disk).unwrap()).unwrap();
+            assert_eq!(found, loaded, "{cause}");
+        }
+    };
+    let disk = FakeDisk::default();
+    disk.take_tape();
+    open(&disk).and_then(fill).unwrap();
+    let tape = disk.take_tape();
+    assert!(!tape.is_empty());
+    for (number, killed) in tape.into_iter().enumerate() {
+        restart(killed, &format!("killed before fsync {number}"));
+        let disk = FakeDisk::default();
+        disk.fail_after(Some(number));
+        let _ = open(&disk).and_then(fill);
+        restart(disk.state(), &format!("fsync {number} failed"));
+    }
+}
+
+#[test]
+fn the_manual_prints_the_tested_storage() {
+    let read = |path| {
+        let path = format!("{}/{path}", env!("CARGO_MANIFEST_DIR"));
+        std::fs::read_to_string(path).unwrap()
+    };
+    let copy = read("tests/disk_storage/contract/durable_load/manual.rs");
+    let code = &copy[copy.find("struct OneFile").unwrap()..];
+    assert!(read("../docs/storage-and-transport.md").contains(code));
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs a Unix")]
+fn the_storage_of_the_manual_keeps_what_it_has_loaded() {
+    check(|disk| Ok(manual::open(disk)));
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs a Unix")]
+fn snapshot_files_keep_what_they_have_loaded() {
+    check(|disk| {
+        let (log, files) = (manual::open(disk), Arc::new(disk.clone()));
+        WithSnapshotFiles::open_in(log, files, Sizes::default(), Clock::manual())
+    });
+}
+
+#[test]
+fn a_disk_storage_keeps_what_it_has_loaded() {
+    check(disk_storage);
+}
+
+#[test]
+fn a_disk_storage_loads_on_a_full_disk() {
+    let disk = FakeDisk::default();
+    disk_storage(&disk).and_then(fill).unwrap();
+    let start = || {
+        let loaded = load(&mut disk_storage(&disk).unwrap()).unwrap();
+        (loaded, disk.names().unwrap())
+    };
+    let before = start();
+    disk.limit(Some(0));
+    assert_eq!(start(), before);
+}
