@@ -70,6 +70,12 @@ pub trait Storage: Send {
     /// Writes a batch atomically, and returns when it is durable: it must survive a crash of the
     /// machine. [`Stored::apply`] defines the effect of a batch.
     ///
+    /// As the only exception to atomicity, [`Batch::registry`] may become durable in a second step:
+    /// **after the rest of the batch, never before**. Both steps must finish before `write`
+    /// returns. A crash between them leaves an older registry, which the node repairs when it
+    /// starts. A registry that is ahead of the log could let a node campaign in an old
+    /// configuration.
+    ///
     /// # Errors
     /// If the batch is not certain to be durable. The node then stops, and does not call the
     /// storage again. As an exception, the node keeps running if the batch contains a snapshot's
@@ -184,6 +190,20 @@ impl<S: Storage + ?Sized> Storage for Box<S> {
 /// the node's lock. Calls for the same snapshot never overlap, except for `open`.
 ///
 /// A [`SnapshotHead`] describes a snapshot, and the [`Position`] of its last entry identifies it.
+///
+/// # Two snapshots of one position
+///
+/// **A position can be written twice in sequence,** by `save` or by `receive` and `complete`. For
+/// example, a node may receive a snapshot from two successive leaders, or take its own after a
+/// transfer. Both snapshots hold the same state, but their bytes and lengths may differ.
+///
+/// - Accept the second snapshot, because an error stops the node.
+/// - Keep either complete snapshot, but never a mixture. The one you keep must be durable when the
+///   call returns, even if an earlier process wrote it.
+/// - Keep unfinished data apart from complete snapshots, for example under a temporary name. A
+///   failed write or a discarded transfer must not damage a complete snapshot of that position.
+/// - Begin with an empty file in `save` and on the first chunk, because an abandoned attempt may
+///   have left data behind.
 ///
 /// # Example
 ///
