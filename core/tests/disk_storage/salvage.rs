@@ -1,5 +1,7 @@
 //! What is kept of a damaged folder.
 
+mod generated;
+
 use std::fs;
 use std::path::Path;
 
@@ -98,6 +100,45 @@ fn entries_that_conflict_with_the_snapshot_are_dropped() {
     let batches = [stale, log(2, 2, &["two"]), compact(2, 2)];
     let (_, _, before, commands) = salvaged(&batches, &[(FILE, "two")]);
     assert_eq!((before, commands.as_str()), (2, ""));
+}
+
+#[test]
+fn a_log_that_a_snapshot_replaced_is_not_joined_to_its_successor() {
+    let batches = [
+        log(1, 1, &["one", "stale", "stale", "stale", "stale"]),
+        compact(2, 2).with_log(3, vec![]),
+        log(2, 3, &["three"]),
+        log(2, 4, &["four"]),
+    ];
+    let file = "snapshot-000000000002-2.biglock";
+    let kept = salvaged(&batches, &[(file, "the state")]);
+    assert_eq!(kept, (file.into(), 4, 0, "one".into()));
+    let (_, _, before, commands) = salvaged(&batches, &[(FILE, "four")]);
+    assert_eq!((before, commands.as_str()), (2, "three"));
+}
+
+#[test]
+fn entries_that_begin_beyond_one_snapshot_are_kept_for_the_next() {
+    let batches = [
+        log(1, 1, &["one", "two", "three"]),
+        log(1, 4, &["four", "five"]),
+        compact(1, 1),
+        log(1, 6, &["six"]),
+        compact(1, 4),
+    ];
+    let kept = salvaged(&batches, &[(FILE, "three")]);
+    assert_eq!(kept, ("log: write 1".into(), 6, 4, "five six".into()));
+}
+
+#[test]
+fn overwritten_entries_do_not_hide_the_loss_of_their_replacements() {
+    let batches = [
+        log(1, 1, &["one", "stale", "stale", "stale"]),
+        log(1, 5, &["damaged"]),
+        log(2, 2, &["two", "three"]),
+    ];
+    let kept = salvaged(&batches, &[(FILE, "damaged")]);
+    assert_eq!(kept, ("log: write 2".into(), 3, 0, "one".into()));
 }
 
 #[test]

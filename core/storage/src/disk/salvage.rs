@@ -4,6 +4,10 @@
 //! A corrupt record may have overwritten any earlier entries, so the entries before and after it
 //! cannot be joined. They form separate *runs*. Salvaging keeps the latest intact snapshot, and the
 //! latest run that continues from that snapshot.
+//!
+//! A snapshot also ends a run if the run lacks the snapshot's last entry: the entries after the
+//! snapshot then continue the leader's log, and not the one on this disk. Entries that intact data
+//! shows to be overwritten are dropped, so runs never overlap.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -66,12 +70,12 @@ pub fn salvage(path: &Path, id: NodeId) -> Result<Option<Salvaged>, StorageError
         log.record_gap("the end of the log", log.writes + 1, acknowledged);
     }
     let base = log.choose_snapshot(folder.clone())?;
+    if log.damage.is_empty() && log.is_complete() {
+        return Ok(None);
+    }
     let entries = log.runs.iter().rev().find_map(|run| run.after(base));
     let entries = entries.unwrap_or_default();
     let kept = base.index + entries.len() as u64;
-    if log.damage.is_empty() && kept >= log.last {
-        return Ok(None);
-    }
     if kept == 0 {
         let why = "it has no intact snapshot, and its log lacks the first entry: use a backup";
         return Err(refused(path, why));
@@ -92,13 +96,21 @@ pub fn salvage(path: &Path, id: NodeId) -> Result<Option<Salvaged>, StorageError
 struct Run {
     first: u64,
     entries: Vec<Entry>,
-    /// True until a corrupt or missing record ends the run.
+    /// True while the next record can continue the run. Only the last run can be open.
     is_open: bool,
 }
 
 impl Run {
+    /// The index after the last entry.
+    fn end(&self) -> u64 {
+        self.first + self.entries.len() as u64
+    }
+
     /// Returns the recovered entries that follow `snapshot`. Returns `None` if they do not continue
     /// from the snapshot, because of a gap or a conflicting term.
+    ///
+    /// If the run begins right after the snapshot, only the order of the terms can be checked.
+    /// Demanding more would lose the whole log when just the snapshot's record is corrupt.
     fn after(&self, snapshot: Position) -> Option<&[Entry]> {
         let covered = usize::try_from((snapshot.index + 1).checked_sub(self.first)?).ok()?;
         let (before, after) = self.entries.split_at_checked(covered)?;
@@ -201,6 +213,8 @@ impl Scan {
         self.term = self.term.max(state.now.hard_state.term);
         self.founders = state.founders.or(self.founders.take());
         (self.snapshot, self.last) = (state.now.snapshot, state.now.last);
+        self.truncate_from(self.last + 1);
+        self.drop_replaced(self.snapshot);
     }
 
     fn add_change(&mut self, change: Change) {
@@ -208,24 +222,59 @@ impl Scan {
         self.founders = change.founders.or(self.founders.take());
         self.snapshot = change.snapshot.unwrap_or(self.snapshot);
         self.last = self.last.max(self.snapshot.index);
-        let Some(Suffix { first, entries }) = change.log else {
+        if let Some(Suffix { first, entries }) = change.log {
+            let last = (first + entries.len() as u64).saturating_sub(1);
+            self.last = last.max(self.snapshot.index);
+            self.truncate_from(first);
+            self.append(first, entries.iter().cloned().collect());
+        }
+        self.drop_replaced(self.snapshot);
+    }
+
+    /// Drops the entries from `index` on, in all runs.
+    fn truncate_from(&mut self, index: u64) {
+        self.runs.retain(|run| run.first < index);
+        if let Some(run) = self.runs.last_mut().filter(|run| index < run.end()) {
+            run.entries.truncate((index - run.first) as usize);
+        }
+    }
+
+    /// Continues the open run if it ends just before `first`, and otherwise starts a new run.
+    fn append(&mut self, first: u64, entries: Vec<Entry>) {
+        match self.runs.last_mut() {
+            Some(run) if run.is_open && run.end() == first => run.entries.extend(entries),
+            _ => {
+                self.close_run();
+                self.runs.push(Run {
+                    first,
+                    entries,
+                    is_open: true,
+                });
+            }
+        }
+    }
+
+    /// If a run has another term than `snapshot` at the snapshot's index, ends the run before that
+    /// entry. The later entries of the open run are the current log, so they become a new run.
+    fn drop_replaced(&mut self, snapshot: Position) {
+        let has_index = |run: &&mut Run| (run.first..run.end()).contains(&snapshot.index);
+        let Some(run) = self.runs.iter_mut().find(has_index) else {
             return;
         };
-        let last = (first + entries.len() as u64).saturating_sub(1);
-        self.last = last.max(self.snapshot.index);
-        let entries = entries.iter().cloned();
-        match self.runs.last_mut().filter(|run| run.is_open) {
-            Some(run) if first <= run.first + run.entries.len() as u64 => {
-                run.first = run.first.min(first);
-                run.entries.truncate((first - run.first) as usize);
-                run.entries.extend(entries);
+        let at = (snapshot.index - run.first) as usize;
+        if run.entries[at].term != snapshot.term {
+            let later = run.entries.drain(at..).skip(1).collect();
+            if run.is_open {
+                self.append(snapshot.index + 1, later);
             }
-            _ => self.runs.push(Run {
-                first,
-                entries: entries.collect(),
-                is_open: true,
-            }),
         }
+    }
+
+    /// Whether all entries after the recorded snapshot were found, with no record missing since.
+    fn is_complete(&self) -> bool {
+        let open = self.runs.last().filter(|run| run.is_open);
+        let entries = open.and_then(|run| run.after(self.snapshot));
+        self.snapshot.index + entries.unwrap_or_default().len() as u64 >= self.last
     }
 
     /// Finds the latest snapshot that can be read completely, and returns its last included term
@@ -238,16 +287,26 @@ impl Scan {
         candidates.sort_by_key(|last| (last.index, last.term));
         candidates.dedup();
         let store = Snapshots::new(&Shared::new(folder, Sizes::default(), Clock::monotonic()));
+        let mut chosen = None;
         for last in candidates.into_iter().rev() {
+            // A crash can leave a newer snapshot than the recorded one. Unless other damage causes
+            // a rewrite, opening the directory still needs the recorded one, so check that too.
+            if chosen.is_some() && (last != self.snapshot || !self.damage.is_empty()) {
+                continue;
+            }
             let data = store.open(last).map_err(io::Error::other);
             let read = data.and_then(|mut data| io::copy(&mut data, &mut io::sink()));
             if read.is_ok() {
-                return Ok(last);
+                chosen = chosen.or(Some(last));
+            } else {
+                self.last = self.last.max(last.index);
+                self.damage.push(format::name(last, format::COMPLETE));
+                // The snapshot's record may be lost too, but its name shows what it replaced.
+                self.close_run();
+                self.drop_replaced(last);
             }
-            self.last = self.last.max(last.index);
-            self.damage.push(format::name(last, format::COMPLETE));
         }
-        Ok(Position::default())
+        Ok(chosen.unwrap_or_default())
     }
 
     /// Replaces all segments with one that holds `entries` and refers to `snapshot`. Other
