@@ -9,6 +9,7 @@
 //! | `identity.biglock` | the [identity] of the directory and of its cluster |
 //! | `biglock.writes` | the [numbers](log::write_numbers) of the last begun and durable writes |
 //! | `commands.biglock` | the node's [notes](command_notes) on decoded commands |
+//! | `biglock.unfinished` | marks an [unfinished] `biglock restore` or `biglock recover` |
 //! | `lock` | locked by the process that uses the directory |
 //! | `biglock.redb` | a database of format 1 to 3, until it is [migrated](crate::compat::redb) |
 //!
@@ -58,6 +59,7 @@ mod space;
 mod storage;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod unfinished;
 
 pub use snapshot_files::WithSnapshotFiles;
 pub use storage::DiskStorage;

@@ -36,4 +36,5 @@ pub mod disk_parts {
     pub use super::disk::salvage::{Salvaged, salvage};
     pub use super::disk::shared::DiskState;
     pub use super::disk::sizes::Sizes;
+    pub use super::disk::unfinished::{UNFINISHED, unfinished_message};
 }

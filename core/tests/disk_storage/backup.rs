@@ -1,5 +1,7 @@
 //! Backups: what they contain, and which ones are refused.
 
+mod unfinished;
+
 use std::fs;
 use std::io::{self, Read};
 use std::path::PathBuf;

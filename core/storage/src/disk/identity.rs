@@ -11,6 +11,7 @@
 //! from an earlier release.
 
 use std::io::{self, ErrorKind, Read};
+use std::path::Path;
 
 use biglock_base::codec;
 use biglock_raft::{Identity, NodeId, StorageId};
@@ -31,42 +32,50 @@ const VERSION: u8 = 1;
 /// Reads the identity, and makes it durable. Creates one if the folder has none.
 pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, StorageError> {
     let path = folder.path(FILE);
+    if let Some(identity) = read(folder, node)? {
+        rewrite(folder, &encode(node, &identity)).map_err(unwritable(&path))?;
+        return Ok(identity);
+    }
+    let random = folder.random().map_err(unwritable(&path))?;
+    let identity = Identity {
+        // Avoid zero, which is reserved for `StorageId::LOST`.
+        folder: StorageId(random.max(1)),
+        registry: None,
+    };
+    write(folder, node, &identity).map_err(unwritable(&path))?;
+    Ok(identity)
+}
+
+/// Reads the identity, if the folder has one.
+pub(super) fn read(folder: &dyn Folder, node: NodeId) -> Result<Option<Identity>, StorageError> {
+    let path = folder.path(FILE);
     let mut file = match folder.open(FILE) {
-        Ok(file) => file,
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            let random = folder.random().map_err(unwritable(&path))?;
-            let identity = Identity {
-                // Avoid zero, which is reserved for `StorageId::LOST`.
-                folder: StorageId(random.max(1)),
-                registry: None,
-            };
-            write(folder, node, &identity).map_err(unwritable(&path))?;
-            return Ok(identity);
-        }
-        Err(error) => return Err(unreadable(&path)(error)),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        opened => opened.map_err(unreadable(&path))?,
     };
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes).map_err(unreadable(&path))?;
-    // Windows may refuse to replace an open file.
-    drop(file);
-    let Some((version, checksum, payload)) = split(&bytes) else {
-        return Err(damaged(&path, "it is not a Biglock identity file"));
+    decode(&bytes, &path, node).map(Some)
+}
+
+fn decode(bytes: &[u8], path: &Path, node: NodeId) -> Result<Identity, StorageError> {
+    let Some((version, checksum, payload)) = split(bytes) else {
+        return Err(damaged(path, "it is not a Biglock identity file"));
     };
     if version != VERSION {
         let why = format!("it is of format {version}; use the version of Biglock that wrote it");
-        return Err(refused(&path, why));
+        return Err(refused(path, why));
     }
     if checksum != checksum_of(0, payload) {
-        return Err(damaged(&path, "its checksum does not match"));
+        return Err(damaged(path, "its checksum does not match"));
     }
     let (owner, identity): (NodeId, Identity) =
-        codec::decode(payload).map_err(|why| damaged(&path, why))?;
+        codec::decode(payload).map_err(|why| damaged(path, why))?;
     if owner != node {
         let why =
             format!("it belongs to {owner}, and this is {node}; move only whole data directories");
-        return Err(refused(&path, why));
+        return Err(refused(path, why));
     }
-    rewrite(folder, &bytes).map_err(unwritable(&path))?;
     Ok(identity)
 }
 
@@ -87,10 +96,13 @@ fn rewrite(folder: &dyn Folder, bytes: &[u8]) -> io::Result<()> {
 
 /// Replaces the identity, and returns when it is durable.
 pub(super) fn write(folder: &dyn Folder, node: NodeId, identity: &Identity) -> io::Result<()> {
+    publish(folder, write_unfinished(folder, &encode(node, identity))?)
+}
+
+fn encode(node: NodeId, identity: &Identity) -> Vec<u8> {
     let payload = codec::encode(&(node, identity));
     let checksum = checksum_of(0, &payload).to_be_bytes();
-    let bytes = [MAGIC.as_slice(), &[VERSION], &checksum, &payload].concat();
-    publish(folder, write_unfinished(folder, &bytes)?)
+    [MAGIC.as_slice(), &[VERSION], &checksum, &payload].concat()
 }
 
 fn write_unfinished(folder: &dyn Folder, bytes: &[u8]) -> io::Result<Box<dyn File>> {

@@ -21,6 +21,7 @@ use super::snapshot::store::Snapshots;
 use super::space::shortage::with_room;
 use super::space::{large_files, old_files};
 use super::storage::{DiskStorage, take_unneeded};
+use super::unfinished;
 use crate::{StorageError, compat};
 
 /// The files to lock. An operator may delete `lock` because it looks stale, so `biglock.writes` is
@@ -51,14 +52,33 @@ impl DiskStorage {
     /// belongs to another node, or has an unsupported format. Also if any of its data is corrupt,
     /// missing, or older than what the node acknowledged. These errors leave the directory
     /// unchanged. A `biglock.redb` database is an error too, unless the `redb` feature is enabled.
+    ///
+    /// Also fails if `biglock restore` or `biglock recover` has not finished the directory, unless
+    /// its files show that a node has run there since, as releases up to 0.3.8 allowed.
     pub fn open(
         path: impl AsRef<Path>,
         id: impl Into<NodeId>,
     ) -> Result<DiskStorage, StorageError> {
-        let (mut folder, locks) = RealFolder::lock(path.as_ref(), LOCKED)?;
+        DiskStorage::open_checked(path.as_ref(), id.into(), unfinished::check)
+    }
+
+    /// Opens a directory for `biglock restore` or `biglock recover`, which are still filling it.
+    #[doc(hidden)]
+    pub fn open_unfinished(path: &Path, id: NodeId) -> Result<DiskStorage, StorageError> {
+        DiskStorage::open_checked(path, id, |_, _| Ok(()))
+    }
+
+    /// Locks the directory, and opens it if it passes `check`.
+    fn open_checked(
+        path: &Path,
+        id: NodeId,
+        check: fn(&Shared, NodeId) -> Result<(), StorageError>,
+    ) -> Result<DiskStorage, StorageError> {
+        let (mut folder, locks) = RealFolder::lock(path, LOCKED)?;
         folder.recognize_by(write_numbers::FILE);
-        let (sizes, clock) = (Sizes::default(), Clock::monotonic());
-        let mut storage = DiskStorage::open_in(Arc::new(folder), id.into(), sizes, clock)?;
+        let (folder, sizes) = (Arc::new(folder), Sizes::default());
+        check(&Shared::new(folder.clone(), sizes, Clock::monotonic()), id)?;
+        let mut storage = DiskStorage::open_in(folder, id, sizes, Clock::monotonic())?;
         storage._locks = locks;
         storage.start_thread()?;
         Ok(storage)

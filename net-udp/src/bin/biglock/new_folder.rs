@@ -7,13 +7,10 @@ use std::io;
 use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use biglock::disk_parts::{UNFINISHED, unfinished_message};
 use biglock::{NodeId, Term};
 
 use crate::{shell, value_parsers};
-
-/// The name of the marker file that exists while the directory is being filled. A crash leaves the
-/// marker behind, so the directory can be recognised as incomplete.
-const UNFINISHED: &str = "biglock.unfinished";
 
 /// A data directory that is being filled. Unless it is [completed](NewFolder::complete), dropping
 /// this guard deletes the files and directories that were added.
@@ -118,9 +115,7 @@ pub fn next_steps(id: NodeId, folder: &Path) -> String {
 pub fn refuse_unfinished(folder: &Path) -> anyhow::Result<()> {
     ensure!(
         !folder.join(UNFINISHED).exists(),
-        "{} is incomplete, because `biglock restore` or `biglock recover` has not finished it: if \
-         that command is no longer running, empty the directory and run it again",
-        folder.display()
+        unfinished_message(folder)
     );
     Ok(())
 }

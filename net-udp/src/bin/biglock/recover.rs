@@ -165,7 +165,7 @@ fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> 
         None
     };
     // Opening the storage verifies the whole log.
-    let mut storage = DiskStorage::open(folder, id)?;
+    let mut storage = DiskStorage::open_unfinished(folder, id)?;
     // Request the snapshot store before `load`, so that `load` leaves the snapshot on disk instead
     // of reading it into memory.
     let store = storage.snapshot_store();
@@ -185,6 +185,14 @@ fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> 
         "{id} is the only member already: start it with this data directory"
     );
     let snapshot = stored.snapshot.as_ref().map_or(0, |held| held.last.index);
+    // If this command is killed, an identity next to a log that ends with a node's record would tell
+    // `DiskStorage::open` that a node has run here. So first repeat the initial members, which a
+    // node never does.
+    let founders = stored.founders.as_ref().unwrap_or(&members).clone();
+    storage.write(
+        &outside,
+        Batch::new(stored.hard_state).with_founders(founders),
+    )?;
     let identity = storage.identity(&outside)?;
     let folder = identity
         .context("the new data directory has no identity")?

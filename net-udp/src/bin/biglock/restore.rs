@@ -95,7 +95,7 @@ fn restore(input: Input, id: NodeId, into: &Path, args: &Args) -> anyhow::Result
     let folder = NewFolder::begin(into)?;
     let mut options = RestoreOptions::default();
     options.above_term = args.terms.above();
-    let mut storage = DiskStorage::open(folder.path(), id)?;
+    let mut storage = DiskStorage::open_unfinished(folder.path(), id)?;
     let info = backup::restore_with(input, &mut storage, id, &options)?;
     drop(storage);
     folder.complete()?;
