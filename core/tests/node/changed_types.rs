@@ -4,6 +4,7 @@
 
 mod last_fields;
 mod programs;
+mod unfinished_snapshots;
 
 use std::io::Read;
 

@@ -90,7 +90,7 @@ impl CommandNotes {
             range.first <= range.last
         });
         let mut notes = CommandNotes::new(folder, ranges);
-        notes.begin_snapshot(raft.log().before().index);
+        notes.begin_snapshot(never_replayed(raft));
         Some(notes)
     }
 
@@ -158,8 +158,8 @@ impl CommandNotes {
     /// each one triggers a save again. A restart replays only the commands after the snapshot, so
     /// earlier uses could not reveal a changed command type.
     ///
-    /// Also drops the ranges that end at or before `compacted`, the last index already removed from
-    /// the log. Later ranges are still needed if the snapshot fails.
+    /// Also drops the ranges that end at or before `compacted`, up to which entries are
+    /// [never replayed](never_replayed). Later ranges are still needed if the snapshot fails.
     pub(crate) fn begin_snapshot(&mut self, compacted: u64) {
         self.ranges.retain(|range| range.last > compacted);
         self.parts.clear();
@@ -207,4 +207,13 @@ impl CommandNotes {
             ),
         }
     }
+}
+
+/// An index up to which no restart replays the log: the end of the latest snapshot if that is
+/// durable, and otherwise 0. The start of the log in memory is no such index, because earlier
+/// entries may still be on disk.
+pub(crate) fn never_replayed(raft: &Raft) -> u64 {
+    let is_durable = raft.snapshot_write() <= raft.durable_write();
+    let durable = raft.snapshot().filter(|_| is_durable);
+    durable.map_or(0, |snapshot| snapshot.last.index)
 }
