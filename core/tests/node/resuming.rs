@@ -369,6 +369,32 @@ fn a_state_of_another_member_or_from_before_a_recovery_fits() {
     }
 }
 
+/// Once a snapshot covers the recovery, nothing shows which of the old cluster's entries it kept.
+#[test]
+fn a_state_that_falls_back_behind_a_compacted_recovery_must_be_rebuilt() {
+    let old = History::new(7).with([Payload::Command("lost".into())]);
+    let mut recovered = History::new(7).with([registry(9), Payload::Noop]);
+    recovered.cluster = 9;
+    let (_, database) = after(2, [old.up_to(20)]);
+    let (folder, _) = after(1, [recovered.up_to(26)]);
+    let follower = Follower::start(&folder, &database).unwrap();
+    follower.handle([recovered.up_to(26), Input::TakeSnapshot]);
+    drop(follower);
+    let complete = database.committed();
+    database.file().batches.truncate(1);
+
+    for state in [database, after(2, [old.up_to(25)]).1] {
+        let why = refusal(&folder, &state).to_string();
+        assert!(why.contains("before a restore or recovery"), "{why}");
+        assert!(why.contains("with an empty state"), "{why}");
+    }
+    let empty = Database::default();
+    let follower = Follower::start(&folder, &empty).unwrap();
+    assert!(follower.run(&[], &mut fastrand::Rng::with_seed(0), 100));
+    assert_eq!(empty.committed().index, 26);
+    assert_eq!(empty.committed().commands, complete.commands);
+}
+
 /// A new member passes through the identity that its cluster had before a recovery.
 #[test]
 fn a_state_fits_its_own_folder_if_that_knows_a_later_identity() {

@@ -220,7 +220,11 @@ impl Resumption {
 }
 
 /// Checks that the on-disk state was built from this node's log. Entries are only applied to such a
-/// state once they are durable locally, so a crash alone cannot make this check fail.
+/// state once they are durable locally, so a crash alone normally cannot make this check fail.
+///
+/// The exception is a state that loses all its batches since a disaster recovery, after a snapshot
+/// has covered that recovery. It looks like a state with entries that the recovery lost, which may
+/// be their only copy, so it is refused instead of overwritten.
 fn check_fit(place: &Place, sessions: &Sessions, raft: &Raft) -> Result<(), ResumeError> {
     let (last, log) = (place.last, raft.log());
     let snapshot = raft.snapshot();
@@ -299,10 +303,12 @@ pub enum ResumeError {
         /// The index of the last entry in the log.
         log: u64,
     },
-    /// The state belongs to another cluster.
+    /// The state belongs to another cluster, which may be the one that this cluster was restored or
+    /// recovered from. A state from before a recovery is accepted only while its last entry is in
+    /// the log. Start with an empty state instead, which the node rebuilds.
     #[error(
         "the state machine belongs to another cluster: its cluster ID is {:016x}, but the log's \
-         is {:016x}; {REMEDY}",
+         is {:016x} (a state from before a restore or recovery has the former ID); {REMEDY}",
         state.0,
         log.0
     )]
