@@ -62,7 +62,7 @@ pub(crate) use work::decoding;
 pub use work::responder::{Decided, Responder, Served, SnapshotTaken};
 pub(crate) use work::snapshot_data::{encode_sessions, read_sessions};
 
-// Internals that the checks in `verify/` need. They are not part of the documented API.
+// Internals for the checks in `verify/` and for the binary. They are not in the documented API.
 #[doc(hidden)]
 pub use {
     observe::events::{Event, EventFinder},
@@ -76,6 +76,7 @@ pub use {
     work::Work,
     work::applier::{Applier, ApplyResult, Job},
     work::bookmarks::Resumption,
+    work::command_notes::recovered_notes,
     work::responder::{Completion, Seen},
     work::snapshot_data::FrozenSnapshot,
 };

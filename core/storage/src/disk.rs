@@ -43,11 +43,11 @@
 //! The disk must write a sector of 512 bytes completely or not at all.
 
 mod background;
-mod command_notes;
+pub(crate) mod command_notes;
 pub(crate) mod error;
 pub(crate) mod files;
 mod held_files;
-mod identity;
+pub(crate) mod identity;
 pub(crate) mod log;
 mod opening;
 pub(crate) mod salvage;

@@ -5,7 +5,15 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use biglock::typed::{Command, State, Typed};
+use biglock::{
+    Applied, BoxError, Change, Config, DiskStorage, LocalNetwork, Node, NodeId, Outside, Storage,
+};
+use biglock_doubles::manual_time::{settle, tick};
+use biglock_doubles::watchdog::start_node;
 use biglock_launcher::Signal;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, node_command};
 use crate::process::{Ended, Program, biglock, run};
@@ -194,4 +202,94 @@ fn a_damaged_folder_is_refused_unless_a_part_of_it_is_requested() {
     assert!(before == contents(&old), "the old folder has changed");
     cluster.nodes.push(cluster.node(1, 1, &[]));
     cluster.expect(&["list"], "first\nsecond\n");
+}
+
+#[derive(Serialize, Deserialize)]
+struct Deposit<Amount>(Amount);
+
+impl<A: Serialize + DeserializeOwned + 'static> Command for Deposit<A> {
+    type Reply = ();
+}
+
+#[derive(Serialize, Deserialize)]
+struct Deposits<Amount>(Vec<Amount>);
+
+impl<A: Serialize + DeserializeOwned + Send + Sync + 'static> State for Deposits<A> {
+    type Command = Deposit<A>;
+
+    fn apply(&mut self, _: Applied, command: Deposit<A>) {
+        self.0.push(command.0);
+    }
+}
+
+/// Starts a user's program as the only voter. Also returns the number of deposits that it finds.
+fn own_program<A: 'static>(folder: &Path) -> Result<(Node, usize), BoxError>
+where
+    Deposits<A>: State,
+{
+    let mut config = Config::new(1, [1]);
+    config.clock = biglock::Clock::manual();
+    let (storage, state) = (
+        DiskStorage::open(folder, 1)?,
+        Typed::new(Deposits::<A>(Vec::new())),
+    );
+    let node = start_node(
+        config,
+        storage,
+        LocalNetwork::new().transport(1),
+        state.clone(),
+    )?;
+    (1..=4).for_each(|seconds| tick(&node, 1000 * seconds));
+    node.read_barrier()?;
+    Ok((node, state.read(|deposits| deposits.0.len())))
+}
+
+fn with_one_deposit(folder: &Path) -> Node {
+    let (node, _) = own_program::<u32>(folder).expect("a node");
+    let proposal = node.propose_typed(&Deposit(1_u32)).expect("a leader");
+    proposal.wait().expect("a commit");
+    settle(&node);
+    node
+}
+
+#[track_caller]
+fn assert_only_the_same_type_starts(folder: &Path) {
+    let why = own_program::<u64>(folder).map(drop).expect_err("a refusal");
+    assert!(why.to_string().contains("type has changed"), "{why}");
+    assert_eq!(own_program::<u32>(folder).expect("a node").1, 1);
+}
+
+#[test]
+fn a_recovery_does_not_hide_a_changed_command_type() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [old, new] = ["old", "new"].map(|name| folder.path().join(name));
+    let (id, address) = (NodeId(2), String::new());
+    let added = with_one_deposit(&old).change_members(&Change::AddLearner { id, address });
+    added.expect("a learner");
+    recover(1, &old, &new).succeeded();
+    assert_only_the_same_type_starts(&new);
+}
+
+#[test]
+fn the_only_member_is_recovered_if_its_identity_is_damaged_deleted_or_replaced() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let old = folder.path().join("old");
+    drop(with_one_deposit(&old));
+    recover(1, &old, &folder.path().join("intact")).failed_with(&["the only member already"]);
+    let recovers = |name: &str| {
+        let (new, before) = (folder.path().join(name), contents(&old));
+        recover(1, &old, &new).succeeded();
+        assert!(before == contents(&old), "the old folder has changed");
+        assert_only_the_same_type_starts(&new);
+    };
+    let identity = || DiskStorage::open(&old, 1)?.identity(&Outside::caller());
+
+    damage(&old, "identity", "biglock");
+    recovers("damaged");
+    let why = identity().expect_err("damage").to_string();
+    assert!(why.contains("biglock recover"), "{why}");
+    fs::remove_file(old.join("identity.biglock")).expect("a file");
+    recovers("deleted");
+    identity().expect("a new identity");
+    recovers("replaced");
 }

@@ -80,15 +80,7 @@ impl CommandNotes {
     /// one.
     pub(crate) fn load(_: &Outside, store: &dyn SnapshotStore, raft: &Raft) -> Option<Self> {
         let (folder, bytes) = (raft.folder()?, store.load_command_notes()?);
-        let stored = codec::decode::<(StorageId, Vec<Range>)>(&bytes).ok();
-        let own = stored.filter(|(owner, _)| *owner == folder);
-        let mut ranges = own.map_or(Vec::new(), |(_, ranges)| ranges);
-        // Cut the ranges off at the end of the log. A node may apply an entry before writing it, so
-        // a crash can lose entries that are recorded here.
-        ranges.retain_mut(|range| {
-            range.last = range.last.min(raft.log().last().index);
-            range.first <= range.last
-        });
+        let ranges = decode_ranges(&bytes, Some(folder), raft.log().last().index);
         let mut notes = CommandNotes::new(folder, ranges);
         notes.begin_snapshot(never_replayed(raft));
         Some(notes)
@@ -216,4 +208,28 @@ pub(crate) fn never_replayed(raft: &Raft) -> u64 {
     let is_durable = raft.snapshot_write() <= raft.durable_write();
     let durable = raft.snapshot().filter(|_| is_durable);
     durable.map_or(0, |snapshot| snapshot.last.index)
+}
+
+/// Decodes saved notes for a log that ends at `last`. Returns no ranges if the notes are malformed,
+/// or if `folder` is known and they belong to another directory.
+fn decode_ranges(bytes: &[u8], folder: Option<StorageId>, last: u64) -> Vec<Range> {
+    let stored = codec::decode::<(StorageId, Vec<Range>)>(bytes).ok();
+    let own = stored.filter(|(owner, _)| folder.is_none_or(|folder| folder == *owner));
+    let mut ranges = own.map_or(Vec::new(), |(_, ranges)| ranges);
+    // Cut the ranges off at the end of the log. A node may apply an entry before writing it, so a
+    // crash can lose entries that are recorded here.
+    ranges.retain_mut(|range| {
+        range.last = range.last.min(last);
+        range.first <= range.last
+    });
+    ranges
+}
+
+/// Converts the saved notes of the directory `from` for the directory `to`, into which `biglock
+/// recover` has copied the log up to index `last`.
+///
+/// If `from` is unknown, the notes are trusted. Wrong notes can at worst stop the node until they
+/// are deleted, whereas missing notes can let it skip acknowledged commands.
+pub fn recovered_notes(bytes: &[u8], from: Option<StorageId>, to: StorageId, last: u64) -> Vec<u8> {
+    codec::encode(&(to, decode_ranges(bytes, from, last)))
 }

@@ -12,12 +12,15 @@
 //! The file is overwritten in place and never fsynced. The notes are optional, so a file that is
 //! corrupt or has another version is treated as missing.
 
+use std::fs;
 use std::io::{self, ErrorKind, Read};
+use std::path::Path;
 
 use super::files::Folder;
 use super::log::record::checksum_of;
 
-const FILE: &str = "commands.biglock";
+/// The name of the file with the command notes.
+pub const FILE: &str = "commands.biglock";
 
 /// The name of the format, and its version.
 const MAGIC: &[u8; 17] = b"biglock-commands\x01";
@@ -25,6 +28,15 @@ const MAGIC: &[u8; 17] = b"biglock-commands\x01";
 pub(super) fn read(folder: &dyn Folder) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     folder.open(FILE).ok()?.read_to_end(&mut bytes).ok()?;
+    decode(&bytes)
+}
+
+/// The command notes of a data directory, if they are intact. Needs no write access.
+pub fn read_command_notes(folder: &Path) -> Option<Vec<u8>> {
+    decode(&fs::read(folder.join(FILE)).ok()?)
+}
+
+fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
     let (length, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
     let (checksum, rest) = rest.split_first_chunk()?;
     let notes = rest.get(..u32::from_be_bytes(*length) as usize)?;

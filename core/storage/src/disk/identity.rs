@@ -10,13 +10,15 @@
 //! The file is replaced atomically by a rename. It is created if it is missing, as in a directory
 //! from an earlier release.
 
+use std::fmt::Display;
+use std::fs;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use biglock_base::codec;
 use biglock_raft::{Identity, NodeId, StorageId};
 
-use super::error::{damaged, refused, unreadable, unwritable};
+use super::error::{REPLACE, refused, unreadable, unwritable};
 use super::files::{File, Folder};
 use super::log::record::checksum_of;
 use crate::StorageError;
@@ -56,6 +58,28 @@ pub(super) fn read(folder: &dyn Folder, node: NodeId) -> Result<Option<Identity>
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes).map_err(unreadable(&path))?;
     decode(&bytes, &path, node).map(Some)
+}
+
+/// The ID of a data directory, if its identity file is intact and shows that the cluster knows
+/// `node` by that ID. Needs no write access.
+pub fn registered_folder(folder: &Path, node: NodeId) -> Option<StorageId> {
+    let path = folder.join(FILE);
+    let identity = decode(&fs::read(&path).ok()?, &path, node).ok()?;
+    let (_, registry) = identity.registry?;
+    registry
+        .folders
+        .get(&node)?
+        .filter(|known| *known == identity.folder)
+}
+
+/// The error for a corrupt identity file. A cluster's only member cannot be replaced.
+fn damaged(path: &Path, what: impl Display) -> StorageError {
+    let problem = format!("{}: it is damaged: {what}", path.display());
+    let remedy = format!(
+        "check the disk; if this node is the only voter, run `biglock recover`, which keeps all \
+         its data; otherwise {REPLACE}"
+    );
+    StorageError::with_remedy(problem, &remedy)
 }
 
 fn decode(bytes: &[u8], path: &Path, node: NodeId) -> Result<Identity, StorageError> {

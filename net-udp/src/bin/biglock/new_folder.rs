@@ -7,7 +7,7 @@ use std::io;
 use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use biglock::disk_parts::{UNFINISHED, unfinished_message};
+use biglock::disk_parts::{COMMAND_NOTES, UNFINISHED, unfinished_message};
 use biglock::{NodeId, Term};
 
 use crate::{shell, value_parsers};
@@ -90,7 +90,9 @@ impl Drop for NewFolder {
     fn drop(&mut self) {
         if let Some(found) = &self.found {
             let mut added = names(&self.path).unwrap_or_default();
-            added.retain(|name| !found.contains(name) && is_of_storage(name));
+            added.retain(|name| {
+                !found.contains(name) && (is_of_storage(name) || name == COMMAND_NOTES)
+            });
             added.push(UNFINISHED.into());
             // Stop at the first error. The `UNFINISHED` marker is deleted last, so it remains if
             // any other file could not be deleted.

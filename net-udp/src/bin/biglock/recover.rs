@@ -3,15 +3,18 @@
 mod folder_copy;
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
 use biglock::disk_parts::{self, Salvaged};
+use biglock::node::recovered_notes;
 use biglock::raft::{ClusterId, Registry, StorageId, Stored};
 use biglock::{
-    Batch, DiskStorage, Entry, HardState, Member, Members, NodeId, Outside, Payload, Storage, Term,
+    Batch, DiskStorage, Entry, HardState, Member, Members, NodeId, Outside, Payload, SnapshotStore,
+    Storage, StorageError, Term,
 };
 
 use crate::new_folder::{self, NewFolder, NewTerms};
@@ -62,7 +65,7 @@ struct Found {
 /// Runs `biglock recover`.
 pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let id = NodeId(args.id);
-    let source = Source::open(&args.data)?;
+    let mut source = Source::open(&args.data)?;
     let copy = NewFolder::begin(&args.into)?;
     source.copy(&copy, args.salvage)?;
     let found = make_single(copy.path(), id, args)
@@ -170,7 +173,7 @@ fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> 
     // of reading it into memory.
     let store = storage.snapshot_store();
     let stored = storage.load(&outside)?;
-    if let Some((store, snapshot)) = store.zip(stored.snapshot.as_ref()) {
+    if let Some((store, snapshot)) = store.as_ref().zip(stored.snapshot.as_ref()) {
         io::copy(&mut store.open(snapshot.last)?, &mut io::sink())?;
     }
     let last = stored.log.last();
@@ -180,8 +183,10 @@ fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> 
         last.index > 0,
         "it contains no entry: start a new cluster instead"
     );
+    // Without its registered identity, even the only member may be unable to start or to campaign.
+    let original = disk_parts::registered_folder(&args.data, id);
     ensure!(
-        !members.ids().eq([id]) || salvaged.is_some(),
+        !members.ids().eq([id]) || salvaged.is_some() || original.is_none(),
         "{id} is the only member already: start it with this data directory"
     );
     let snapshot = stored.snapshot.as_ref().map_or(0, |held| held.last.index);
@@ -194,10 +199,17 @@ fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> 
         Batch::new(stored.hard_state).with_founders(founders),
     )?;
     let identity = storage.identity(&outside)?;
-    let folder = identity
+    let copy = identity
         .context("the new data directory has no identity")?
         .folder;
-    let batch = only_member(&stored, &members, id, folder, args.terms.above());
+    if let Some((store, notes)) = store.zip(disk_parts::read_command_notes(&args.data)) {
+        save_notes(
+            &*store,
+            folder,
+            &recovered_notes(&notes, original, copy, last.index),
+        )?;
+    }
+    let batch = only_member(&stored, &members, id, copy, args.terms.above());
     storage.write(&outside, batch)?;
     Ok(Found {
         members,
@@ -205,6 +217,17 @@ fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> 
         snapshot,
         dropped: storage.dropped().map(without_file),
         salvaged,
+    })
+}
+
+/// Durably saves the notes with which a node detects a changed command type.
+fn save_notes(store: &dyn SnapshotStore, folder: &Path, notes: &[u8]) -> Result<(), StorageError> {
+    let path = folder.join(disk_parts::COMMAND_NOTES);
+    let saved = store.save_command_notes(notes);
+    let synced = saved.and_then(|()| File::options().write(true).open(&path)?.sync_all());
+    synced.map_err(|why| {
+        let problem = format!("can't write {}: {why}", path.display());
+        StorageError::with_remedy(problem, "check the disk and its free space")
     })
 }
 

@@ -65,3 +65,18 @@ fn a_replay_does_not_note_what_an_earlier_run_has_skipped() {
         (notes.ranges, Unsaved::Nothing)
     );
 }
+
+#[test]
+fn a_recovery_keeps_only_notes_of_the_copied_entries() {
+    let range = |first, last| Range {
+        first,
+        last,
+        highest_variant: 1,
+    };
+    let (old, new) = (StorageId(1), StorageId(2));
+    let saved = codec::encode(&(old, vec![range(1, 5), range(7, 9)]));
+    let kept = |from| decode_ranges(&recovered_notes(&saved, from, new, 4), Some(new), 100);
+    assert_eq!(kept(Some(old)), [range(1, 4)]);
+    assert_eq!(kept(None), [range(1, 4)]);
+    assert_eq!(kept(Some(StorageId(3))), []);
+}

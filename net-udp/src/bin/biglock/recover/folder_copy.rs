@@ -75,7 +75,7 @@ impl Source {
 
     /// Copies and fsyncs the files. With `salvage`, unreadable sectors are copied as zeros, which
     /// the storage later treats as damaged data.
-    pub fn copy(mut self, to: &NewFolder, salvage: bool) -> anyhow::Result<()> {
+    pub fn copy(&mut self, to: &NewFolder, salvage: bool) -> anyhow::Result<()> {
         for (name, Locked(file)) in &mut self.files {
             let copied = to.create(name).and_then(|mut new| {
                 if salvage {
