@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, node_command};
-use crate::process::{Ended, Program, biglock, run};
+use crate::process::{Ended, Program, biglock, run, until};
 
 fn recover(id: usize, from: &Path, into: &Path) -> Ended {
     let mut command = biglock(&["recover", &format!("--id={id}"), "--data"]);
@@ -292,4 +292,26 @@ fn the_only_member_is_recovered_if_its_identity_is_damaged_deleted_or_replaced()
     recovers("deleted");
     identity().expect("a new identity");
     recovers("replaced");
+}
+
+#[test]
+fn the_library_refuses_a_recovery_that_was_killed_after_creating_the_identity() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [old, new] = ["old", "new"].map(|name| folder.path().join(name));
+    // After the snapshot, no entry shows that the log belongs to another directory.
+    with_one_deposit(&old).snapshot().expect("a snapshot");
+    fs::remove_file(old.join("identity.biglock")).expect("a file");
+    // The command reads the notes just before its last write, so a silent pipe holds it there.
+    let notes = old.join("commands.biglock");
+    fs::remove_file(&notes).expect("a file");
+    let pipe = std::process::Command::new("mkfifo").arg(&notes).status();
+    assert!(pipe.expect("it runs").success());
+
+    let mut command = biglock(&["recover", "--id=1", "--data"]);
+    let recovery = Program::start(command.arg(&old).arg("--into").arg(&new));
+    until(|| new.join("identity.biglock").exists());
+    recovery.signal(Signal::KILL);
+    recovery.ended();
+    let why = DiskStorage::open(&new, 1).expect_err("a refusal");
+    assert!(why.to_string().contains("is incomplete"), "{why}");
 }

@@ -190,9 +190,9 @@ fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> 
         "{id} is the only member already: start it with this data directory"
     );
     let snapshot = stored.snapshot.as_ref().map_or(0, |held| held.last.index);
-    // If this command is killed, an identity next to a log that ends with a node's record would tell
-    // `DiskStorage::open` that a node has run here. So first repeat the initial members, which a
-    // node never does.
+    // If this command is killed, an identity next to a log that ends with a node's record would
+    // tell `DiskStorage::open` that a node has run here. So first repeat the initial members, which
+    // a node never does.
     let founders = stored.founders.as_ref().unwrap_or(&members).clone();
     storage.write(
         &outside,
