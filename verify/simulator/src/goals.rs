@@ -82,7 +82,7 @@ impl Goals {
     }
 
     /// The goals that are not in this set. Omits `SecondProgressCheck`, which is too rare for a
-    /// sample of random runs and has a test with fixed seeds instead.
+    /// sample of random runs and has a scripted test instead.
     pub(super) fn missing(self) -> Vec<Reached> {
         ALL.iter()
             .copied()

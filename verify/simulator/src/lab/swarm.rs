@@ -36,6 +36,7 @@ mod disks;
 mod faults;
 mod foreign;
 mod lasting;
+mod late_step_down;
 mod load;
 mod majority;
 mod minority;
@@ -55,6 +56,7 @@ use biglock::raft::{Raft, StorageId};
 use biglock::{Message, NodeId, Time};
 
 use self::faults::Fault;
+pub use self::late_step_down::a_faulty_leader_steps_down_late;
 pub use self::schedules::{
     once_the_network_heals_a_leader_is_elected_and_stays, safety_holds_under_random_schedules,
 };
@@ -127,10 +129,6 @@ pub fn two_clusters(seed: u64) {
 /// Disks are damaged, hang or lose their directory, and machines are off. At first that hits any
 /// number of nodes. Then it hits a minority, and the others must serve before anything is repaired.
 pub fn a_faulty_minority(seed: u64) {
-    run_with_faulty_minority(seed);
-}
-
-fn run_with_faulty_minority(seed: u64) -> Goals {
     let mut swarm = Swarm::new(seed, Focus::Disks);
     swarm.add_clients();
     swarm.cause_faults(8);
@@ -138,22 +136,7 @@ fn run_with_faulty_minority(seed: u64) -> Goals {
     swarm.endure_faults();
     swarm.recover();
     swarm.serve_with_faulty_minority();
-    swarm.finish()
-}
-
-/// With these seeds, a leader outside the healed majority notices its corrupt or hung files late.
-/// It serves a write and then steps down, so the progress check must start over and pass.
-#[doc(hidden)]
-pub fn a_faulty_leader_steps_down_late() {
-    for (name, reached) in [
-        ("a_faulty_minority", run_with_faulty_minority(7_310_325)),
-        ("two_clusters", run(7_310_361, Focus::TwoClusters)),
-    ] {
-        assert!(
-            reached.contains(Reached::SecondProgressCheck),
-            "the seed for {name} no longer makes the progress check start over: find one that does"
-        );
-    }
+    swarm.finish();
 }
 
 /// The swarm tests reach all goals with as many seeds as the default sample has, up to this one.

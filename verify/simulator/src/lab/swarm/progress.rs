@@ -30,14 +30,14 @@ const SERVICE: Duration = TIMEOUT.saturating_mul(13);
 /// A fault of all nodes that a majority must tolerate when it has caught up. It begins with the
 /// calls.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum SharedFault {
+pub(super) enum SharedFault {
     HungFiles,
     FullDisks,
     SlowDisks,
 }
 
 /// A call that has failed, or during which the leader has lost its term.
-struct FailedCall {
+pub(super) struct FailedCall {
     leader: NodeId,
     message: String,
 }
@@ -45,7 +45,16 @@ struct FailedCall {
 impl Swarm {
     /// Checks the rule for a majority that was just healed. Returns the leader.
     pub(super) fn expect_progress(&mut self, majority: &Majority) -> NodeId {
-        let mut result = self.check_progress(majority);
+        let first_attempt = self.check_progress(majority);
+        self.conclude_progress(first_attempt, majority)
+    }
+
+    /// Judges the `result` of the first attempt, and starts over if a faulty leader stepped down.
+    pub(super) fn conclude_progress(
+        &mut self,
+        mut result: Result<NodeId, FailedCall>,
+        majority: &Majority,
+    ) -> NodeId {
         if let Err(failure) = &result
             && !majority.contains(&failure.leader)
             && self.steps_down_for_its_files(failure.leader)
@@ -69,6 +78,15 @@ impl Swarm {
         let fault = self.one_in(4).then_some(fault);
         // An outsider could need the files, and a leader may step down for it.
         self.wait_with_writes(majority, fault.is_some() || !self.resists_outsiders());
+        self.check_calls(majority, fault)
+    }
+
+    /// Checks that the present leader stays, and that all calls succeed despite the `fault`.
+    pub(super) fn check_calls(
+        &mut self,
+        majority: &Majority,
+        fault: Option<SharedFault>,
+    ) -> Result<NodeId, FailedCall> {
         let Some(leader) = self.sim.leader() else {
             panic!("a healed majority does not serve after {WAIT:?}: it has no leader");
         };
