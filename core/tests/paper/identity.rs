@@ -682,3 +682,26 @@ fn only_a_driver_that_reports_the_registry_of_a_snapshot_waits_for_it() {
     raft.expect_applied_registry();
     assert_eq!(raft.election_deadline(), None);
 }
+
+/// A node learns the registry of a received snapshot only when it restores that snapshot. Until
+/// then, it could not tell a new voter from a node that has lost that voter's data.
+#[test]
+fn a_node_campaigns_before_its_restore_only_if_it_knows_all_directories() {
+    let mut cluster = committed();
+    cluster.snapshot(2, 1);
+    let in_snapshot = cluster.stored(2).identity.clone().unwrap().registry;
+    for lags in [false, true] {
+        let mut disk = cluster.stored(2).clone();
+        let (since, copy) = disk.identity.as_mut().unwrap().registry.as_mut().unwrap();
+        if lags {
+            *since -= 1;
+            copy.folders.remove(&NodeId(3));
+        }
+        let mut raft = Raft::new(START, settings(2, 3), disk);
+        raft.expect_applied_registry();
+        assert_eq!(raft.election_deadline().is_none(), lags);
+        raft.applied_registry(in_snapshot.as_ref());
+        raft.set_applied(raft.commit());
+        assert!(raft.election_deadline().is_some());
+    }
+}

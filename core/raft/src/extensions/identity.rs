@@ -31,6 +31,7 @@
 //! the data directory.
 
 pub(crate) mod admission;
+mod joining;
 pub(crate) mod mismatch;
 pub(crate) mod registration;
 
@@ -38,6 +39,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+use self::joining::AnnouncedCommit;
 use self::mismatch::Introduced;
 use crate::{MAX_MEMBERS, Members, NodeId, Payload, Raft, SessionRequest};
 
@@ -72,7 +74,7 @@ pub struct StorageId(pub u64);
 
 impl StorageId {
     /// Replaces the ID of a data directory that has lost acknowledged entries. No real directory
-    /// has this ID, so the node is rejected until it is removed and added again.
+    /// has this ID, so the node is rejected until it is replaced.
     pub const LOST: StorageId = StorageId(0);
 }
 
@@ -121,7 +123,8 @@ pub struct Identity {
     /// The data directory's ID.
     pub folder: StorageId,
     /// The latest registry that the node knew to be committed. It duplicates data in the log or the
-    /// snapshot, because a node may vote before it has restored its snapshot.
+    /// snapshot, because a node may vote before it has restored its snapshot. After a crash, this
+    /// copy may lag behind them.
     pub registry: Option<RegistryAt>,
 }
 
@@ -152,6 +155,8 @@ pub(super) struct Identities {
     /// The cluster ID in each peer's latest request, to be echoed in replies. Only needed while
     /// this node is not yet bound to that cluster.
     peer_clusters: BTreeMap<NodeId, ClusterId>,
+    /// The highest commit index that a joining node has heard of, until it has caught up that far.
+    announced_commit: Option<AnnouncedCommit>,
 }
 
 impl Identities {
@@ -334,20 +339,22 @@ impl Raft {
     }
 
     /// Declares that the caller will call [`applied_registry`](Raft::applied_registry) after
-    /// restoring each snapshot. A node that has no `Registry` then delays its campaigns until its
-    /// snapshot is restored, because the snapshot may contain one.
+    /// restoring each snapshot. A node whose `Registry` is missing or incomplete then delays its
+    /// campaigns until its snapshot is restored, because the snapshot may contain a newer one.
     #[doc(hidden)]
     pub fn expect_applied_registry(&mut self) {
         self.ext.identities.expects_applied_registry = true;
     }
 
-    /// Whether this node has no `Registry`, but may find one in a snapshot that it has not restored
-    /// yet. The node must not lead before the restore, because a leader needs the registry's
+    /// Whether this node's `Registry` is missing or lacks a voter, and a snapshot that the node has
+    /// not restored yet may have a newer one. The node must not campaign before the restore. It
+    /// could count the vote of a node that has lost its data, and a leader needs the registry's
     /// cluster ID to [translate clients' session IDs](Raft::remove_session_offset).
     pub(super) fn may_lack_registry(&self) -> bool {
+        let lacks_voter = || self.members().voters().any(|id| !self.is_registered(id));
         self.ext.identities.expects_applied_registry
-            && self.registry().is_none()
             && !self.knows_registry()
+            && (self.registry().is_none() || lacks_voter())
     }
 
     /// Whether peers already use a cluster ID that this node has not yet received through the log.
@@ -358,17 +365,6 @@ impl Raft {
     pub(super) fn has_missed_registry(&self) -> bool {
         let identities = &self.ext.identities;
         identities.named_cluster().is_none() && !identities.peer_clusters.is_empty()
-    }
-
-    /// Whether this is a joining node that may be reusing the node ID of a former member. While it
-    /// catches up, its log can still list that member as a voter. The node must not campaign then,
-    /// because it would vote in the former member's name.
-    pub(super) fn may_replace_member(&self) -> bool {
-        let Some(own) = self.folder().filter(|_| self.settings.members.is_empty()) else {
-            return false;
-        };
-        let known = self.registry().and_then(|known| known.folder(self.id()));
-        known.map_or(!self.knows_registry(), |known| known != own)
     }
 
     /// Whether the committed registry lists this node's data directory. If so, this very node has

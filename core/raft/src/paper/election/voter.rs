@@ -80,6 +80,9 @@ impl Raft {
             // "The voter denies its vote if its own log is more up-to-date than that of the
             // candidate" (5.4.1).
             self.refuse(from, Refusal::LogBehind)
+        } else if events::candidate_is_behind(self, last) {
+            // This node is still joining, so it cannot tell whether the candidate was removed.
+            VoteResult::Refused(Refusal::LogBehind)
         } else {
             VoteResult::Granted
         }

@@ -1,0 +1,85 @@
+//! Keeps a joining node from acting as a former member that had the same node ID.
+//!
+//! A joining node replays the cluster's history. If its node ID was used before, it passes through
+//! configurations in which that ID is a voter. It must not campaign in such a configuration, or
+//! vote for a candidate that still uses one, because it lacks the entries that the former member
+//! acknowledged. Three things can reveal this situation:
+//!
+//! - The registry names another data directory for this node ID.
+//! - The voter with this node ID was never a learner, so it is an initial member.
+//! - The candidate's log ends before an entry that is known to be committed.
+//!
+//! None of them applies to a promoted learner that has all committed entries, so these guards never
+//! prevent a valid election. They are not complete, however. A node that has not heard from a
+//! leader since it started may have no evidence at all, so a replacement needs a new node ID.
+
+use crate::{Members, Position, Raft, Term};
+
+/// A commit index that a leader has announced, and that this node has not reached yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct AnnouncedCommit {
+    index: u64,
+    /// The term of the leader that announced it.
+    term: Term,
+}
+
+impl Raft {
+    /// Whether this node was first started without members, to be added to an existing cluster.
+    fn is_joiner(&self) -> bool {
+        self.settings.members.is_empty()
+    }
+
+    /// Whether the voter with this node's ID may be a former member. If so, this node must not
+    /// campaign, because it would vote in the former member's name.
+    pub(in crate::extensions) fn may_replace_member(&self) -> bool {
+        if !self.is_joiner() {
+            return false;
+        }
+        let registered = self.registry().and_then(|known| known.folder(self.id()));
+        let may_be_other = match (self.folder(), registered) {
+            (Some(own), Some(registered)) => registered != own,
+            (Some(_), None) if !self.knows_registry() => true,
+            _ => self.log_names_initial_member(),
+        };
+        may_be_other || self.joiner_knows_commit_after(self.log.last())
+    }
+
+    /// Whether this node has every configuration since the cluster's first membership change, and
+    /// its ID votes in all of them. A joining node is added as a learner, so it is not that voter.
+    fn log_names_initial_member(&self) -> bool {
+        let mut configs = self.membership.configs.iter().map(|(_, members)| members);
+        // A joining node starts with an empty configuration, which compaction removes.
+        let is_complete = configs.next().is_some_and(Members::is_empty);
+        is_complete && configs.all(|members| members.votes(self.id()))
+    }
+
+    /// Remembers the commit index in an AppendEntries of `term`. A node ID can only be added again
+    /// once its removal is committed, so this index normally covers a former member's removal.
+    pub(in crate::extensions) fn record_announced_commit(&mut self, term: Term, index: u64) {
+        if self.is_joiner() && index > self.commit && !self.is_own_directory_registered() {
+            let known = &mut self.ext.identities.announced_commit;
+            *known = Some(AnnouncedCommit { index, term }).max(*known);
+        }
+    }
+
+    /// Forgets the announced commit index once this node has reached it. From then on, the normal
+    /// comparison of logs (5.4.1) refuses a candidate that is behind.
+    pub(in crate::extensions) fn forget_reached_commit(&mut self) {
+        let announced = &mut self.ext.identities.announced_commit;
+        announced.take_if(|announced| announced.index <= self.commit);
+    }
+
+    /// Whether this is a joining node that knows of a committed entry after `last`. A candidate
+    /// whose log ends at `last` must not win in that case (5.4).
+    pub(in crate::extensions) fn joiner_knows_commit_after(&self, last: Position) -> bool {
+        let identities = &self.ext.identities;
+        // Releases up to 0.3.8 stored the registry before the entries, so a crash may have left the
+        // stored registry ahead of the log.
+        let lacks_registry = last.index < identities.committed_since();
+        // A log that ends in a later term has everything that the announcing leader had committed.
+        // Comparing the terms thus changes nothing within a cluster, but it keeps a stray message
+        // from another cluster from blocking all future elections.
+        let lacks = |commit: AnnouncedCommit| last.index < commit.index && last.term <= commit.term;
+        self.is_joiner() && (lacks_registry || identities.announced_commit.is_some_and(lacks))
+    }
+}

@@ -1,0 +1,198 @@
+//! A joining node replays old configurations. If it reuses a node ID, it must not act as the voter
+//! that had this ID. Once it is really promoted, it must campaign and vote like any other voter.
+
+use biglock::raft::{
+    Body, Change, ClusterId, ExpectedIdentity, Members, Payload, Registry, StorageId,
+};
+use biglock::{Entry, NodeId, Position, Stored, Term, Time};
+use biglock_doubles::cluster::{
+    Cluster, Server, append, command, grants, request_vote_with, settings,
+};
+
+use crate::identity::folder;
+
+const JOINER: u64 = 3;
+const DIRECTORY: u64 = 31;
+
+/// The indexes of the `history` at which the predecessor leaves, and at which the joiner is added
+/// and promoted.
+const REMOVED: u64 = 6;
+const ADDED: u64 = 7;
+const PROMOTED: u64 = 9;
+
+/// The inputs that decide what the joiner can know about its predecessor.
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    predecessor_is_initial: bool,
+    has_identity: bool,
+    has_registry: bool,
+}
+
+fn cases() -> impl Iterator<Item = Case> {
+    (0..8).map(|bits| Case {
+        predecessor_is_initial: bits & 1 > 0,
+        has_identity: bits & 2 > 0,
+        has_registry: bits & 4 > 0,
+    })
+}
+
+fn at(index: u64) -> Position {
+    let term = Term(index.min(1));
+    Position { term, index }
+}
+
+impl Case {
+    fn registry(self, directory: u64) -> Registry {
+        let directory = self.has_identity.then_some(StorageId(directory));
+        Registry {
+            cluster: ClusterId(10),
+            folders: [(NodeId(JOINER), directory)].into(),
+        }
+    }
+
+    /// The leader's log. The predecessor is registered only after it has become a voter.
+    fn history(self) -> Vec<Entry> {
+        let voter = Members::voting([1, 2, JOINER].map(NodeId));
+        let after = |change| Payload::Members(voter.with(&change).unwrap());
+        let learner = after(Change::Demote(NodeId(JOINER)));
+        let absent = after(Change::Remove(NodeId(JOINER)));
+        let voter = Payload::Members(voter);
+        let only_if = |occurs, payload| if occurs { payload } else { command(b"") };
+        let registered = |directory| Payload::Registry(self.registry(directory).into());
+        let payloads = [
+            Payload::Noop,
+            only_if(!self.predecessor_is_initial, learner.clone()),
+            voter.clone(),
+            command(b""),
+            only_if(self.has_registry, registered(30)),
+            absent,
+            learner,
+            only_if(self.has_registry, registered(DIRECTORY)),
+            voter,
+        ];
+        let (term, time) = (Term(1), Time::ZERO);
+        Vec::from(payloads.map(|payload| Entry {
+            term,
+            time,
+            payload,
+        }))
+    }
+
+    /// The joiner, after a leader with this commit index has sent it the entries up to `end`.
+    fn joiner(self, end: u64, commit: u64) -> Cluster {
+        let identity = folder(DIRECTORY).identity.filter(|_| self.has_identity);
+        let disk = Stored::default().with_identity(identity);
+        let server = Server::new(settings(JOINER, 0), Time::ZERO, disk);
+        let mut cluster = Cluster::from_parts(Time::ZERO, vec![], [(JOINER, server)].into());
+        let request = Body::AppendEntries {
+            prev: at(0),
+            entries: self.history()[..end as usize].to_vec().into(),
+            commit,
+            beat: Default::default(),
+        };
+        cluster.inject(JOINER, 1, 1, request);
+        assert_eq!(cluster.end(JOINER), end);
+        cluster
+    }
+}
+
+fn campaigns(cluster: &Cluster) -> bool {
+    cluster.raft(JOINER).election_deadline().is_some()
+}
+
+/// Whether the joiner votes for a candidate whose log ends at `last`, and which does not know the
+/// joiner's data directory.
+fn votes_for(cluster: &mut Cluster, last: Position) -> bool {
+    let to = ExpectedIdentity {
+        cluster: Some(ClusterId(10)),
+        folder: None,
+    };
+    let (request, term) = (Box::new(request_vote_with(last)), cluster.term(JOINER) + 1);
+    let replies = cluster.inject(JOINER, 2, term, Body::Addressed { to, request });
+    grants(replies[0].body.inner())
+}
+
+#[test]
+fn a_joiner_that_has_heard_a_leader_does_not_act_in_an_old_configuration() {
+    for case in cases() {
+        for end in 0..REMOVED {
+            let mut cluster = case.joiner(end, REMOVED);
+            assert!(!campaigns(&cluster), "{case:?}, up to {end}");
+            assert!(
+                !votes_for(&mut cluster, at(REMOVED - 1)),
+                "{case:?}, up to {end}"
+            );
+            assert!(
+                votes_for(&mut cluster, at(REMOVED)),
+                "{case:?}, up to {end}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_restarted_joiner_does_not_campaign_as_an_initial_member() {
+    for case in cases().filter(|case| case.predecessor_is_initial) {
+        for end in 0..REMOVED {
+            let mut cluster = case.joiner(end, ADDED);
+            cluster.restart(JOINER);
+            assert!(!campaigns(&cluster), "{case:?}, up to {end}");
+        }
+    }
+}
+
+/// A crash of release 0.3.8 can leave a data directory in this state.
+#[test]
+fn a_registry_that_is_ahead_of_the_log_does_not_make_a_joiner_a_voter() {
+    for case in cases().filter(|case| case.has_identity && case.has_registry) {
+        for end in 0..REMOVED {
+            let caught_up = case.joiner(ADDED + 1, ADDED + 1);
+            let identity = caught_up.stored(JOINER).identity.clone();
+            let mut cluster = case.joiner(end, ADDED);
+            let torn = cluster.stored(JOINER).clone().with_identity(identity);
+            cluster.restart_with(JOINER, torn);
+            assert!(!campaigns(&cluster), "{case:?}, up to {end}");
+            assert!(!votes_for(&mut cluster, at(end)), "{case:?}, up to {end}");
+            assert!(
+                votes_for(&mut cluster, at(ADDED + 1)),
+                "{case:?}, up to {end}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_promoted_joiner_campaigns_and_votes() {
+    for case in cases() {
+        for commit in ADDED..=PROMOTED {
+            for (compacts, restarts) in [(false, false), (false, true), (true, false), (true, true)]
+            {
+                let mut cluster = case.joiner(PROMOTED, commit);
+                if compacts {
+                    cluster.snapshot(JOINER, 1);
+                }
+                if restarts {
+                    cluster.restart(JOINER);
+                    // Any step restores the snapshot.
+                    cluster.with_raft(JOINER, |_, _| ());
+                }
+                let inputs = (case, commit, compacts, restarts);
+                assert!(campaigns(&cluster), "{inputs:?}");
+                assert!(votes_for(&mut cluster, at(PROMOTED)), "{inputs:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_stray_commit_index_does_not_block_the_elections_of_later_terms() {
+    for case in cases() {
+        let mut cluster = case.joiner(0, 0);
+        cluster.inject(JOINER, 1, 1, append(&[], &[], 1_000));
+        let (term, index) = (Term(2), 5);
+        assert!(
+            votes_for(&mut cluster, Position { term, index }),
+            "{case:?}"
+        );
+    }
+}
