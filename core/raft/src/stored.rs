@@ -246,6 +246,7 @@ pub struct Batch {
     pub log: Option<Suffix>,
     /// The IDs of the cluster and of its members' data directories, if they have changed. Set only
     /// if the storage implements `Storage::identity`, which must return the new value from then on.
+    /// It must not become durable before the rest of the batch.
     pub registry: Option<RegistryAt>,
 }
 

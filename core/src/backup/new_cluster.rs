@@ -45,8 +45,10 @@ pub struct RestoreOptions {
 /// again for the node.
 ///
 /// # Errors
-/// If the backup cannot be read or is damaged, or the storage is not empty or fails. After an
-/// error, the storage contains no part of the backup.
+/// If the backup cannot be read or is damaged, or the storage is not empty or fails. A restore is
+/// never partial. If the storage fails in the final write, or the process dies, the storage is
+/// afterwards either empty or complete. Open it again and repeat the restore, which returns
+/// [`BackupError::NotEmpty`] if it was complete. Any other error leaves the storage as it was.
 pub fn restore(
     input: impl Read,
     storage: &mut (impl Storage + ?Sized),

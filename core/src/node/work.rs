@@ -8,6 +8,7 @@ pub(super) mod command_watch;
 pub(crate) mod decoding;
 pub(super) mod responder;
 pub(super) mod snapshot_data;
+pub(super) mod stored_registry;
 
 use self::applier::{Applier, Job};
 use self::responder::Completion;

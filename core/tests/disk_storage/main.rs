@@ -8,9 +8,11 @@ mod damage;
 mod dense_indexes;
 mod former_members;
 mod identity;
+mod lagging_registry;
 mod log_reader;
 mod running;
 mod salvage;
+mod scripted;
 mod snapshot_files;
 mod state_contract;
 

@@ -10,6 +10,7 @@ use crate::node::observe::log::{log_narrow_timeouts, log_start};
 use crate::node::wiring::check_storage;
 use crate::node::work::command_notes::CommandNotes;
 use crate::node::work::command_watch::CommandWatch;
+use crate::node::work::stored_registry::repair_registry;
 use crate::node::{
     Config, ConfigError, MIN_PAYLOAD, NodeState, NodeThreads, Resumption, StartError, StateMachine,
 };
@@ -111,6 +112,8 @@ impl Node {
         }
         stored.identity = storage.identity(&outside)?;
         let founders = stored.founded_by(&settings.members)?;
+        let store = snapshots.as_deref();
+        repair_registry(&outside, config.id, &mut stored, &mut storage, store)?;
         let configured = std::mem::replace(&mut settings.members, founders);
         let known = stored.members().unwrap_or(&settings.members);
         if !configured.ids().eq(known.ids()) && !configured.ids().eq(settings.members.ids()) {

@@ -271,6 +271,12 @@ impl Storage for DiskStorage {
             }
             None => {}
         }
+        let offset = self.append(&change).map_err(unwritable(&path))?;
+        self.state.advance(&change, next);
+        self.publish(&change, offset, keep_from);
+        // The registry has its own file, so a crash can separate it from the record. It must come
+        // second: a node can rebuild a missing registry from its log and snapshot, but a registry
+        // that is ahead of the log could make it act in a configuration from before it joined.
         if let Some(identity) = &mut self.identity
             && registry.is_some()
         {
@@ -278,9 +284,6 @@ impl Storage for DiskStorage {
             let write = || identity::write(&*self.shared.folder, self.state.node, identity);
             with_room(&self.shared, write).map_err(unwritable(&path))?;
         }
-        let offset = self.append(&change).map_err(unwritable(&path))?;
-        self.state.advance(&change, next);
-        self.publish(&change, offset, keep_from);
         self.failed = false;
         #[cfg(test)]
         self.run_jobs();

@@ -51,13 +51,12 @@ impl Reference {
     }
 
     /// Checks what a storage has loaded. An attempted write is complete or absent, and stays so.
+    /// Its registry is the exception: that may be missing, but is never there without the rest.
     pub fn check_loaded(&mut self, found: &Stored, identity: Identity) {
-        // The registry is written before the record.
-        if let (Some(known), Some(batch)) = (&mut self.identity, &self.attempted)
-            && batch.registry.is_some()
-            && batch.registry == identity.registry
+        if let Some(batch) = &mut self.attempted
+            && batch.registry != identity.registry
         {
-            known.registry.clone_from(&batch.registry);
+            batch.registry = None;
         }
         let summary = |of: &Stored| (of.hard_state, of.log.before(), of.log.last());
         let acknowledged = summary(&self.stored);
@@ -70,7 +69,10 @@ impl Reference {
             summary(found)
         );
         let known = self.identity.get_or_insert_with(|| identity.clone());
-        assert_eq!(*known, identity, "the folder does not keep its identity");
+        assert_eq!(
+            *known, identity,
+            "the folder does not keep its identity, or its registry is ahead of its log"
+        );
         self.attempted = None;
         self.entries = self.entries.split_off(&found.log.first());
     }
