@@ -10,6 +10,7 @@ mod former_members;
 mod identity;
 mod lagging_registry;
 mod log_reader;
+mod one_position;
 mod running;
 mod salvage;
 mod scripted;

@@ -171,6 +171,7 @@ impl Machine {
         let held = self.raft.snapshot().map_or(0, |s| s.last.index);
         self.raft.applied() > held
             && self.host().is_none_or(Host::can_freeze)
+            && !self.raft.snapshot_would_collide()
             && self.raft.knows_members()
             && self.raft.snapshot_head(self.raft.applied()).is_some()
     }

@@ -14,7 +14,7 @@ use biglock_base::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use self::receive::Incoming;
+use self::receive::{ChunkId, Incoming};
 use crate::{Entries, IncomingChunk, LeaderState, Members, OutgoingChunk, Position, Raft, Term};
 
 /// The replicated state as of some log entry, with the metadata that Raft needs once the log up to
@@ -99,6 +99,11 @@ pub(crate) struct Snapshots {
     pub(crate) to_send: Vec<OutgoingChunk>,
     /// Received chunks that are waiting to be written to a snapshot file.
     pub(crate) to_store: Vec<IncomingChunk>,
+    /// The last of the received chunks that the caller is writing. A new term does not clear this,
+    /// because it does not stop those writes.
+    storing: Option<ChunkId>,
+    /// The highest index at which the snapshot store may hold a partly received snapshot.
+    received_up_to: u64,
     /// True while the node takes no snapshots, because a recent one did not fit on the disk.
     pub(crate) is_paused: bool,
     /// True if a snapshot from the leader did not fit on the disk. The node then ignores incoming

@@ -6,6 +6,7 @@ use super::stop::StopOnPanic;
 use super::{NodeThreads, WaitOrStop};
 use crate::Outside;
 use crate::lock::WaitState;
+use crate::node::work::snapshot_data::stored_length;
 use crate::node::{Stopped, WaiterKind};
 
 /// The snapshot thread checks whether the node has stopped each time it has written this many
@@ -46,6 +47,7 @@ impl NodeThreads {
                 unchecked: 0,
             })
         });
+        let written = written.map(|length| stored_length(&*store, head.last, length));
         let (written, failure) = (written.map_err(|why| frozen.explain(why)), frozen.failure());
         // Freeing a large state is slow, so do it here, where it delays no other thread.
         drop(frozen);

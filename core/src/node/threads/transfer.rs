@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::stop::StopOnPanic;
 use super::{NodeThreads, WaitOrStop};
 use crate::lock::{WaitState, opaque_debug};
+use crate::node::work::snapshot_data::stored_length;
 use crate::node::{Stopped, WaiterKind::Transfer, Work};
 use crate::raft::{
     Body, Entries, EntriesToRead, IncomingChunk, Message, OutgoingChunk, Position, Term,
@@ -142,14 +143,21 @@ impl NodeThreads {
     ) -> bool {
         let IncomingChunk { so_far, bytes } = chunk;
         let guard = StopOnPanic::of(self, outside);
+        let (last, mut length) = (so_far.head.last, None);
         let mut written = store.receive(&so_far, &bytes);
         if so_far.received + bytes.len() as u64 >= so_far.head.length {
             written = written.and_then(|()| store.complete(&so_far.head));
+            if written.is_ok() {
+                length = Some(stored_length(store, last, so_far.head.length));
+            }
         }
         guard.disarm();
         let is_written = written.is_ok();
         self.run_section(outside, "finish a piece", |state, now| {
             state.chunk_written(now, &so_far, bytes.len(), written);
+            if let Some(length) = length {
+                state.raft.correct_snapshot_length(last, length);
+            }
         });
         is_written
     }

@@ -2,14 +2,14 @@
 //! state.
 
 use std::fmt;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read, SeekFrom, Write};
 use std::sync::Arc;
 
 use biglock_storage::means_no_room;
 
 use crate::node::{FrozenState, RestoreError, StateMachineError};
 use crate::raft::{RegistryAt, Sessions, SnapshotHead, StateVersion};
-use crate::{StorageError, codec};
+use crate::{Position, SnapshotStore, StorageError, codec};
 
 /// The size of the header in bytes. The first byte is the state version, counted from 0, and the
 /// other seven are the length of the session table. Release 0.1.0 reads all eight as the length, so
@@ -79,6 +79,25 @@ impl fmt::Debug for FrozenSnapshot {
         f.debug_struct("FrozenSnapshot")
             .field("head", &self.head)
             .finish_non_exhaustive()
+    }
+}
+
+/// The length of the snapshot at `last`, just after `written` bytes were stored for it. The two
+/// differ if the store has kept an earlier snapshot of that position.
+///
+/// A read error is left to the snapshot's next reader, which knows how to handle it.
+pub(crate) fn stored_length(store: &dyn SnapshotStore, last: Position, written: u64) -> u64 {
+    let Ok(mut data) = store.open(last) else {
+        return written;
+    };
+    // Avoid `SeekFrom::End`, because a store can pass `check_storage` without supporting it.
+    let mut count_bytes = |offset: u64, limit: u64| {
+        data.seek(SeekFrom::Start(offset))?;
+        io::copy(&mut data.by_ref().take(limit), &mut io::sink())
+    };
+    match count_bytes(written.saturating_sub(1), 2) {
+        Ok(1) => written,
+        _ => count_bytes(0, u64::MAX).unwrap_or(written),
     }
 }
 

@@ -8,7 +8,7 @@ use biglock::node::read_entries;
 use biglock::raft::{
     Entries, EntriesToRead, Entry, IncomingChunk, OutgoingChunk, Raft, Snapshot, SnapshotHead,
 };
-use biglock::{Batch, LogReader, Message, StorageError};
+use biglock::{Batch, LogReader, Message, Position, StorageError};
 use bytes::Bytes;
 
 use super::{Machine, Step, at};
@@ -231,6 +231,7 @@ impl Step<'_> {
                 self.section(|raft| raft.entries_read(&wanted, found))?;
             }
             Transfer::Store(chunk) => {
+                self.check_no_collision(chunk.so_far.head.last)?;
                 let obsolete = chunk.is_last() && self.is_obsolete(&chunk.so_far.head);
                 let ended = chunk.so_far.term < self.machine.raft.term();
                 self.reach("a snapshot is obsolete when it has arrived", obsolete);
@@ -243,6 +244,17 @@ impl Step<'_> {
                     self.machine.raft.commit() > commit,
                 );
             }
+        }
+        Ok(())
+    }
+
+    /// Checks that a received chunk of the snapshot at `last` cannot get mixed up with the node's
+    /// own snapshot of that position, whose bytes may differ.
+    fn check_no_collision(&mut self, last: Position) -> Result<(), String> {
+        let saving = self.host().saving.as_ref().map(|(head, _)| head.last);
+        let latest = self.machine.raft.snapshot().map(|latest| latest.last);
+        if [saving, latest].contains(&Some(last)) {
+            return Err("a chunk is written at the position of the node's own snapshot".into());
         }
         Ok(())
     }

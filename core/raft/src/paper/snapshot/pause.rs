@@ -15,6 +15,7 @@ impl Raft {
     pub fn abandon_reception(&mut self) {
         self.snapshots.incoming = None;
         self.snapshots.to_store.clear();
+        self.snapshots.storing = None;
         self.snapshots.refuses_chunks = true;
     }
 

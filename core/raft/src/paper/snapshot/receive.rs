@@ -25,6 +25,22 @@ impl IncomingChunk {
     }
 }
 
+/// Identifies a received chunk by its snapshot and its offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct ChunkId {
+    snapshot: Position,
+    offset: u64,
+}
+
+impl ChunkId {
+    fn after(so_far: &PartialSnapshot) -> ChunkId {
+        ChunkId {
+            snapshot: so_far.head.last,
+            offset: so_far.received,
+        }
+    }
+}
+
 /// A snapshot that is being received.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Incoming {
@@ -61,7 +77,11 @@ impl Raft {
     /// Switches to keeping snapshot data in files instead of in memory. `length` is the size of the
     /// latest snapshot. `partial` describes a snapshot that was partly received before a restart.
     pub fn store_snapshots(&mut self, length: u64, partial: Option<PartialSnapshot>) {
+        self.snapshots.received_up_to = partial.as_ref().map_or(0, |part| part.head.last.index);
         let partial = partial.filter(|partial| partial.term == self.term());
+        // If the log has the snapshot's last entry, this node may have begun to save its own
+        // snapshot of that position. A store may have put those bytes into the same temporary file.
+        let partial = partial.filter(|partial| !self.log.contains(partial.head.last));
         self.snapshots.forget_chunks();
         self.snapshots.stored_length = Some(length);
         self.snapshots.incoming = partial.map(Incoming::new);
@@ -103,17 +123,45 @@ impl Raft {
         }
     }
 
-    /// The received chunks that are due to be written, in order.
+    /// Whether a snapshot of the applied state must wait, because it could get mixed up with a
+    /// received one. A store knows both only by their position, but their bytes may differ.
+    ///
+    /// The wait depends only on this node's disk, and no collision can begin after it, because the
+    /// node ignores further chunks of a snapshot whose entries it has committed.
+    pub fn snapshot_would_collide(&self) -> bool {
+        let snapshots = &self.snapshots;
+        // All queued chunks belong to one snapshot, and so do all that are being written.
+        let unwritten = [snapshots.last_queued_chunk(), snapshots.storing];
+        let is_same = |chunk: &ChunkId| chunk.snapshot.index == self.applied;
+        // After a crash, only a durable entry keeps `store_snapshots` from resuming the transfer.
+        let may_resume =
+            self.durability.log < self.applied && self.applied <= snapshots.received_up_to;
+        may_resume || unwritten.iter().flatten().any(is_same)
+    }
+
+    /// The received chunks that are due to be written, in order. The caller must have finished with
+    /// the chunks from its previous call.
     pub fn take_chunks_to_store(&mut self) -> Vec<IncomingChunk> {
+        self.snapshots.storing = self.snapshots.last_queued_chunk();
         std::mem::take(&mut self.snapshots.to_store)
     }
 
     /// Records that a received chunk was written. After the last chunk, this installs the snapshot,
     /// so the caller must have made the whole snapshot durable first.
     pub fn chunk_stored(&mut self, so_far: &PartialSnapshot, length: usize) {
+        let written = ChunkId::after(so_far);
+        self.snapshots.storing.take_if(|last| *last == written);
         if let Some(reception) = self.snapshots.chunk_written(so_far, length as u64) {
             let beat = self.role.following().map(|following| following.round);
             self.answer_chunk(so_far.head.last, reception, beat.unwrap_or_default());
+        }
+    }
+
+    /// Corrects the length of the snapshot at `last`, if `chunk_stored` has just installed it. This
+    /// is needed if the store has kept an earlier snapshot of that position instead.
+    pub fn correct_snapshot_length(&mut self, last: Position, length: u64) {
+        if self.snapshots.last() == last {
+            self.snapshots.set_stored_length(length);
         }
     }
 
@@ -173,6 +221,11 @@ impl Raft {
 }
 
 impl Snapshots {
+    fn last_queued_chunk(&self) -> Option<ChunkId> {
+        let last = self.to_store.last();
+        last.map(|chunk| ChunkId::after(&chunk.so_far))
+    }
+
     /// Frees a partly received in-memory snapshot if this node has already committed all entries
     /// that the snapshot covers.
     fn drop_obsolete(&mut self, commit: u64) {
@@ -225,6 +278,7 @@ impl Snapshots {
         }
         let so_far = incoming.partial.clone();
         incoming.partial.received += length;
+        self.received_up_to = self.received_up_to.max(chunk.last.index);
         self.to_store.push(IncomingChunk { so_far, bytes });
         None
     }

@@ -277,7 +277,9 @@ fn unreadable(world: &World) {
         let member = cluster.member(id).clone();
         member.host.fail_after(calls, failure);
         assert_catches_up(cluster);
-        let stops = id == 3 && member.host.has_failed();
+        // The first read of a received snapshot only checks its length, so it may fail harmlessly.
+        let checks_length = failure == Failure::Read && calls == 0;
+        let stops = id == 3 && member.host.has_failed() && !checks_length;
         match (failure, stops, member.node.shutdown()) {
             (_, false, Ok(())) if member.host.has_failed() => cluster.world.reached("continues"),
             (_, false, Ok(())) => {}
