@@ -14,6 +14,7 @@ mod one_position;
 mod running;
 mod salvage;
 mod scripted;
+mod self_repair;
 mod snapshot_files;
 mod state_contract;
 

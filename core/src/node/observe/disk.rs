@@ -9,7 +9,7 @@ use biglock_base::time::micros;
 use serde::{Deserialize, Serialize};
 
 use super::lost_logs::LostLogs;
-use crate::raft::{Message, NodeId, Raft};
+use crate::raft::{Message, NodeId, Raft, WriteId};
 use crate::{StorageError, Time};
 
 /// The health of a node's disk, and which followers have stalled.
@@ -26,7 +26,8 @@ pub struct DiskStatus {
     pub slow_writes: u64,
     /// The number of reads that have found damaged data since the node started.
     pub failed_reads: u64,
-    /// Whether stored data is damaged, and no snapshot has replaced it yet.
+    /// Whether stored data is damaged, and no durable snapshot has replaced it yet. A restart may
+    /// fail while this is true.
     pub damaged: bool,
     /// On a leader: the members that respond, but went three seconds without acknowledging a new
     /// entry and have not caught up since.
@@ -92,6 +93,9 @@ pub(crate) enum DiskEvent {
 pub(crate) struct DiskProblems {
     failed_reads: u64,
     is_replacing: bool,
+    /// The write that records the replacement for damaged data, once that snapshot is taken. Until
+    /// this write is durable, a restart would still need the damaged data.
+    replacement_write: Option<WriteId>,
     lacks_room: bool,
     abandoned_snapshots: u64,
     /// The followers that have stalled, and have not caught up since.
@@ -150,9 +154,8 @@ impl DiskProblems {
 
     /// Appends the queued disk events to `events`. Called at the end of a critical section.
     pub(crate) fn take_events(&mut self, raft: &Raft, events: &mut Vec<DiskEvent>) {
-        if self.is_replacing && !raft.has_damage() {
-            self.is_replacing = false;
-            self.events.push(DiskEvent::Replaced);
+        if self.is_replacing {
+            self.check_replacement(raft);
         }
         if !self.stalled.is_empty() && raft.role().leading().is_none() {
             self.stalled.clear();
@@ -160,11 +163,22 @@ impl DiskProblems {
         events.append(&mut self.events);
     }
 
+    /// Reports that damaged data has been replaced, as soon as a restart is safe.
+    fn check_replacement(&mut self, raft: &Raft) {
+        let write = self.replacement_write.unwrap_or(raft.snapshot_write());
+        self.replacement_write = Some(write).filter(|_| !raft.has_damage());
+        let is_durable = |write: &mut WriteId| *write <= raft.durable_write();
+        if self.replacement_write.take_if(is_durable).is_some() {
+            self.is_replacing = false;
+            self.events.push(DiskEvent::Replaced);
+        }
+    }
+
     /// Returns `status` with the fields for corruption, disk space and stalled followers filled in.
     pub(crate) fn add_to(&self, status: DiskStatus, raft: &Raft) -> DiskStatus {
         DiskStatus {
             failed_reads: self.failed_reads,
-            damaged: raft.has_damage(),
+            damaged: self.is_replacing || raft.has_damage(),
             stalled_followers: self.stalled.clone(),
             lacks_room: self.lacks_room,
             abandoned_snapshots: self.abandoned_snapshots,

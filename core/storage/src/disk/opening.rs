@@ -10,6 +10,7 @@ use biglock_raft::{NodeId, Position};
 
 use super::error::{REPLACE, damaged, failed, unreadable, unwritable};
 use super::files::{Folder, LOCK, RealFolder};
+use super::log::index::Index;
 use super::log::recovery::{self, Recovered};
 use super::log::segment::{self, Segment};
 use super::log::state::State;
@@ -120,11 +121,10 @@ impl DiskStorage {
             .map_err(unwritable(&path))?;
         segments.retain(|first| *first < segment.first);
         segments.push(segment.first);
-        let old = take_unneeded(&mut segments, &index);
+        delete_leftovers(&shared, &mut segments, &index, state.now.snapshot);
         shared.enter("set the index", |state| {
             (state.index, state.last_segment) = (index, segment.first);
         });
-        delete_leftovers(&shared, old, state.now.snapshot);
         Ok(DiskStorage {
             snapshots: Snapshots::new(&shared),
             shared,
@@ -207,17 +207,19 @@ fn continue_log(
     }
 }
 
-/// Cleans up after the previous process. Deletes temporary and obsolete files, including `segments`
-/// and all complete snapshots except `latest`.
-fn delete_leftovers(shared: &Shared, segments: Vec<String>, latest: Position) {
+/// Cleans up after the previous process. Deletes temporary files, the `segments` that `index` does
+/// not need, and all complete snapshots except `latest`.
+fn delete_leftovers(shared: &Shared, segments: &mut Vec<u64>, index: &Index, latest: Position) {
     let folder = &*shared.folder;
     let _ = folder.remove(segment::UNFINISHED);
     let _ = folder.remove(segment::SPARE);
-    let results = [
-        old_files::delete_all(folder),
-        old_files::retire(shared, segments),
-        Snapshots::new(shared).delete_others(latest),
-    ];
+    let mut results = vec![old_files::delete_all(folder)];
+    let snapshots = Snapshots::new(shared);
+    // To salvage the data with an older snapshot, the older segments are needed too.
+    if !snapshots.needs_others(latest) {
+        results.push(old_files::retire(shared, take_unneeded(segments, index)));
+        results.push(snapshots.delete_others(latest));
+    }
     for error in results.into_iter().filter_map(Result::err) {
         large_files::report(folder, &error);
     }

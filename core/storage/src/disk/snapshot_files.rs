@@ -138,6 +138,7 @@ impl<S: Storage> Storage for WithSnapshotFiles<S> {
         // If the loaded state is inconsistent, the node will refuse to start. Do not delete
         // snapshots based on such a state.
         if stored.is_whole()
+            && !files.needs_others(latest)
             && let Err(error) = files.delete_others(latest)
         {
             large_files::report(&*self.shared.folder, &error);

@@ -45,48 +45,75 @@ pub(crate) struct LastRecord {
 }
 
 /// Replays `segments`, which lists each segment's first write number in ascending order.
+///
+/// An unreadable segment is skipped if a snapshot has made it obsolete. A node replaces damaged
+/// entries with a snapshot, and can crash before it has deleted their segment.
 pub(crate) fn read(
     shared: &Shared,
     segments: &[u64],
     id: NodeId,
 ) -> Result<Recovered, StorageError> {
-    let folder = &*shared.folder;
-    let mut whole: Option<Recovered> = None;
+    let (mut whole, mut failure): (Option<Recovered>, Option<StorageError>) = (None, None);
     for (at, &first) in segments.iter().enumerate() {
-        let name = segment::name(first);
-        let path = folder.path(&name);
-        let file = folder.open(&name).map_err(unreadable(&path))?;
-        let mut file = BufReader::with_capacity(64 << 10, file);
-        let opened = segment::read_start(folder, &mut file, first, id)?;
-        let mut read = match whole.take() {
-            Some(before) if before.state.now == opened.state.now => Recovered {
-                end: opened.begin,
-                segment: opened,
-                last: None,
-                ..before
-            },
-            // Start the replay afresh: this is the first segment, or compaction has deleted the one
-            // before it. Anything replayed before such a gap should be covered by a snapshot. If it
-            // is not, `Recovered::stored` later reports the missing entries.
-            _ => Recovered {
-                state: opened.state.clone(),
-                entries: Replayed::default(),
-                index: Index::default(),
-                end: opened.begin,
-                segment: opened,
-                last: None,
-                torn: false,
-                has_partial_write: false,
-            },
-        };
         let next = segments.get(at + 1).copied();
-        read.records(shared, &mut file, next)?;
-        whole = Some(read);
+        match read_segment(shared, id, whole.take(), first, next) {
+            Ok(read) => whole = Some(read),
+            Err(error) => failure = Some(error),
+        }
     }
-    Ok(whole.expect("there is a segment"))
+    match failure {
+        Some(error) => whole.filter(Recovered::is_self_contained).ok_or(error),
+        None => Ok(whole.expect("there is a segment")),
+    }
+}
+
+/// Replays the segment that begins with write number `first`, on top of the segments in `before`.
+fn read_segment(
+    shared: &Shared,
+    id: NodeId,
+    before: Option<Recovered>,
+    first: u64,
+    next: Option<u64>,
+) -> Result<Recovered, StorageError> {
+    let folder = &*shared.folder;
+    let name = segment::name(first);
+    let path = folder.path(&name);
+    let file = folder.open(&name).map_err(unreadable(&path))?;
+    let mut file = BufReader::with_capacity(64 << 10, file);
+    let opened = segment::read_start(folder, &mut file, first, id)?;
+    let mut read = match before {
+        Some(before) if before.state.now == opened.state.now => Recovered {
+            end: opened.begin,
+            segment: opened,
+            last: None,
+            ..before
+        },
+        // Start the replay afresh: this is the first segment, or the one before it is deleted or
+        // unreadable. Anything replayed before such a gap should be covered by a snapshot. If it is
+        // not, `Recovered::stored` later reports the missing entries.
+        _ => Recovered {
+            state: opened.state.clone(),
+            entries: Replayed::default(),
+            index: Index::default(),
+            end: opened.begin,
+            segment: opened,
+            last: None,
+            torn: false,
+            has_partial_write: false,
+        },
+    };
+    read.records(shared, &mut file, next)?;
+    Ok(read)
 }
 
 impl Recovered {
+    /// Whether there is a snapshot, and the replayed segments have all entries that follow it.
+    fn is_self_contained(&self) -> bool {
+        let Progress { snapshot, last, .. } = self.state.now;
+        let first = self.entries.parts.front().map(|part| part.first);
+        snapshot.index > 0 && first.unwrap_or(last + 1) == snapshot.index + 1
+    }
+
     /// Replays the records of `self.segment`. Stops before write number `next`, where the following
     /// segment takes over.
     fn records(

@@ -98,6 +98,21 @@ impl Snapshots {
         BlockFile { file, begin, size }
     }
 
+    /// Whether the snapshot at `last` is unreadable, and the directory has another complete one.
+    /// That may be the only intact copy of the state, so a startup must not delete it.
+    ///
+    /// This reads the whole snapshot only if there is another one, as after an untimely crash.
+    pub(crate) fn needs_others(&self, last: Position) -> bool {
+        let is_other = |name: &String| position(name, COMPLETE).is_some_and(|other| other != last);
+        let names = self.shared.folder.names();
+        let is_alone = names.is_ok_and(|names| !names.iter().any(is_other));
+        if is_alone || last == Position::default() {
+            return false;
+        }
+        let opened = self.reader(last);
+        !opened.is_ok_and(|(_, mut data)| io::copy(&mut data, &mut io::sink()).is_ok())
+    }
+
     /// Deletes all snapshot files except the snapshot at `last` and any partly received newer one.
     pub(crate) fn delete_others(&self, last: Position) -> io::Result<()> {
         self.delete(|name| {
