@@ -157,7 +157,8 @@ impl Machine {
             let (from, to, term) = (NodeId(u64::MAX), self.id, Term(raft.term().0 + 2));
             let last = Position {
                 term: Term(term.0 - 1),
-                index: 1,
+                // A joining node would refuse a short log even without a promise.
+                index: raft.log().last().index + 1,
             };
             let request = Body::RequestVote {
                 last,

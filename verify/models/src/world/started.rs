@@ -76,6 +76,8 @@ struct Record {
     /// A failure, and the number of calls that succeed before it.
     planned: Option<(Failure, u32)>,
     has_failed: bool,
+    /// True while `Node::start` loads the storage. There is no disk thread yet to do its writes.
+    is_loading: bool,
     injector: Option<Injector>,
     members: Option<Members>,
     /// Whether the next write of the log hangs, and the thread in it.
@@ -528,6 +530,7 @@ impl Observer<NodeState> for Hosted<Watch> {
 
 impl Storage for Hosted<ModelDisk> {
     fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.0.record().is_loading = true;
         let mut stored = self.1.load(outside)?;
         stored.identity = None;
         stored.snapshot_length = self.0.snapshot_length();
@@ -543,7 +546,7 @@ impl Storage for Hosted<ModelDisk> {
             outside.thread(),
             self.0.world.facts().disks[&self.0.id].hard_state,
         );
-        let is_urgent = batch.hard_state != stored || batch.founders.is_some();
+        let is_urgent = batch.hard_state != stored || self.0.record().is_loading;
         assert!(
             name == "disk" || is_urgent && name != "leader",
             "thread {name} waits for a write that belongs to the disk thread"
@@ -627,6 +630,8 @@ impl SnapshotStore for Host {
     }
 
     fn partial(&self) -> Option<PartialSnapshot> {
+        // This is the last call of a starting node to its storage.
+        self.record().is_loading = false;
         let partial = self.files.partial();
         partial.filter(|partial| partial.received < partial.head.length)
     }
