@@ -41,6 +41,7 @@ impl Sim {
                         context.now, message.to, message.from
                     );
                 }
+                let receiver = message.to;
                 let copy = lookahead::is_due(context, &message).then(|| message.clone());
                 if let Some(machine) = self.machines.get_mut(&message.to) {
                     if let Some(foreign_node) = &mut machine.foreign_node {
@@ -56,6 +57,7 @@ impl Sim {
                     }
                     machine.receive(context, message);
                 }
+                self.check_first_lease(receiver);
                 if let Some(message) = copy {
                     self.look_ahead(message);
                 }

@@ -10,7 +10,7 @@ use biglock::{Message, NodeId, Position, Stored, Term, Time};
 use biglock_spec::invariants::{check_foreign_message, enforce};
 
 use super::goals::Reached;
-use super::machine::Machine;
+use super::machine::{Machine, RunningNode};
 use super::network::is_reply;
 use super::{Context, Sim, altered};
 
@@ -49,17 +49,32 @@ impl Sim {
         }
     }
 
+    /// Checks the lease of a leader that has not committed an entry of its term yet. That phase is
+    /// too short for the sampled checks to meet it often.
+    pub(super) fn check_first_lease(&mut self, id: NodeId) {
+        let is_new = |raft: &Raft| raft.log().term_at(raft.commit()) != Some(raft.term());
+        if self.context.checks.looks_ahead && self.raft(id).is_some_and(is_new) {
+            self.check_lease(id);
+        }
+    }
+
     /// While a leader would serve a read without a message, a majority must neither vote nor
-    /// campaign, even if these nodes restart now.
+    /// campaign, even if these nodes restart now. The leader's process may be paused until the read
+    /// arrives, and its current write may end before any timer fires.
     pub(super) fn check_lease(&mut self, id: NodeId) {
         let leader = self.raft(id).filter(|_| self.leads(id));
         let Some((leader, lease)) = leader.and_then(|raft| Some((raft, raft.settings().lease?)))
         else {
             return;
         };
+        let node = self.machines[&id].node.as_ref();
+        let write = node.and_then(RunningNode::current_write);
         let serves = |then: &Time| {
             let mut copy = leader.clone();
             let read = copy.read(self.machines[&id].input(*then));
+            if let Some(write) = write {
+                copy.written(write);
+            }
             copy.take_reads()
                 .iter()
                 .any(|answer| Ok(answer.id) == read && answer.index.is_some())

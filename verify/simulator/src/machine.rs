@@ -20,7 +20,7 @@ use biglock::lock::Guarded;
 use biglock::node::{
     Applier, ApplyResult, Completion, EventFinder, Job, NodeState, Resumption, WaiterKind, Work,
 };
-use biglock::raft::{Ballot, Body, Members, ProcessCheck, Settings, StepContext, Write};
+use biglock::raft::{Ballot, Body, Members, ProcessCheck, Settings, StepContext, Write, WriteId};
 use biglock::{
     Applied, FrozenState, Message, NodeId, RestoreError, StateMachine, Stopped, Storage, Time,
 };
@@ -564,6 +564,11 @@ impl RunningNode {
     /// Whether a write is in progress.
     pub(super) fn is_writing(&self) -> bool {
         self.writing.is_some()
+    }
+
+    /// The write in progress.
+    pub(super) fn current_write(&self) -> Option<WriteId> {
+        self.writing.as_ref().map(|writing| writing.write.id)
     }
 
     /// Whether a campaign is in progress.
