@@ -86,6 +86,20 @@ impl State {
         self.files.iter().map(|file| file.len()).sum()
     }
 
+    /// The state if the process was killed in its latest write, just after the first sector. All
+    /// earlier changes are still in the page cache. `None` if there is no such write to tear.
+    pub fn killed_in_write(&self) -> Option<State> {
+        let mut torn = self.clone();
+        let Change::Write { file, offset, data } = torn.pending.last_mut()? else {
+            return None;
+        };
+        let (end, _) = sectors(*offset, data).nth(1)?;
+        Arc::make_mut(data).truncate(end - *offset);
+        let file = *file;
+        torn.files[file] = torn.crashed(|_, _| true).files.swap_remove(file);
+        Some(torn)
+    }
+
     /// The disk after a crash of the machine that kept these sectors of these changes.
     pub fn crashed(&self, kept: impl Fn(usize, usize) -> bool) -> State {
         let (mut files, mut names) = (self.durable_files.clone(), self.durable_names.clone());

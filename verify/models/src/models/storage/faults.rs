@@ -238,8 +238,10 @@ pub fn list_crashes(world: &World, layouts: &[Layout]) -> Vec<Crash> {
         driver.run(&LIFE.concat());
         driver.run(&[Close]);
         for (moment, (state, expected)) in driver.moments.into_iter().enumerate() {
+            let torn = state.killed_in_write();
             for (kind, state) in power_failures(&state)
                 .into_iter()
+                .chain(torn.map(|torn| ("process crash within a write", torn)))
                 .chain([("process crash", state)])
             {
                 let mut recent = all
@@ -295,7 +297,8 @@ pub fn crashes(world: &World) {
         }
     }
     if has_cache {
-        driver.check_durable();
+        // A power failure right after this recovery leads to a second one, which must work too.
+        go_on(&mut driver.check_durable());
     }
     go_on(&mut driver);
 }

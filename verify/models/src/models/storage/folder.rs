@@ -56,8 +56,6 @@ pub struct Controls {
     linked: BTreeSet<usize>,
     /// The first bytes of all segments so far, which end with the seal.
     seals: BTreeSet<Vec<u8>>,
-    /// Whether the identity was renamed since the last sync of the folder.
-    has_new_identity: bool,
 }
 
 #[derive(Clone)]
@@ -184,7 +182,6 @@ impl Folder for ModelFolder {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.change(&naming(&[from, to]))?;
-        self.controls().has_new_identity |= to == IDENTITY;
         self.disk.rename(from, to)?;
         if to.starts_with("log-") && to.ends_with(".biglock") {
             let seal = self.disk.content(to).into_iter().take(16).collect();
@@ -211,10 +208,6 @@ impl Folder for ModelFolder {
     }
 
     fn sync(&self) -> io::Result<()> {
-        // For the name of the identity, the storage trusts that a later sync repeats a failed one.
-        if std::mem::take(&mut self.controls().has_new_identity) {
-            return self.change(&[]).and_then(|()| self.disk.sync());
-        }
         self.run_sync(|| self.disk.sync())
     }
 
