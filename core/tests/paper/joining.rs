@@ -196,3 +196,15 @@ fn a_stray_commit_index_does_not_block_the_elections_of_later_terms() {
         );
     }
 }
+
+/// A new leader's commit index can be outdated until it has committed an entry of its own term.
+#[test]
+fn an_initial_member_started_as_joining_campaigns_once_it_has_caught_up() {
+    for case in cases().filter(|case| case.predecessor_is_initial) {
+        let mut cluster = case.joiner(4, 0);
+        cluster.inject(JOINER, 2, 2, append(&[1; 4], &[], 4));
+        assert!(!campaigns(&cluster), "{case:?}");
+        cluster.inject(JOINER, 2, 2, append(&[1; 4], &[2], 5));
+        assert!(campaigns(&cluster), "{case:?}");
+    }
+}

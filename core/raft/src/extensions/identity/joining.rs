@@ -9,9 +9,9 @@
 //! - The voter with this node ID was never a learner, so it is an initial member.
 //! - The candidate's log ends before an entry that is known to be committed.
 //!
-//! None of them applies to a promoted learner that has all committed entries, so these guards never
-//! prevent a valid election. They are not complete, however. A node that has not heard from a
-//! leader since it started may have no evidence at all, so a replacement needs a new node ID.
+//! None of them applies to a promoted learner that has all committed entries, so such a node can
+//! always be elected. The guards are not complete, however. A node that has not heard from a leader
+//! since it started may have no evidence at all, so a replacement needs a new node ID.
 
 use crate::{Members, Position, Raft, Term};
 
@@ -39,6 +39,7 @@ impl Raft {
         let may_be_other = match (self.folder(), registered) {
             (Some(own), Some(registered)) => registered != own,
             (Some(_), None) if !self.knows_registry() => true,
+            _ if self.ext.identities.is_confirmed_initial_member => false,
             _ => self.log_names_initial_member(),
         };
         may_be_other || self.joiner_knows_commit_after(self.log.last())
@@ -64,9 +65,17 @@ impl Raft {
 
     /// Forgets the announced commit index once this node has reached it. From then on, the normal
     /// comparison of logs (5.4.1) refuses a candidate that is behind.
-    pub(in crate::extensions) fn forget_reached_commit(&mut self) {
+    pub(in crate::extensions) fn check_announced_commit(&mut self) {
         let announced = &mut self.ext.identities.announced_commit;
-        announced.take_if(|announced| announced.index <= self.commit);
+        let reached = announced.take_if(|announced| announced.index <= self.commit);
+        // If the leader had committed an entry of its own term, this node now has any removal of a
+        // former member. If there is none, an initial member was started as joining by mistake.
+        if let Some(AnnouncedCommit { index, term }) = reached
+            && self.log.term_at(index) == Some(term)
+        {
+            self.ext.identities.is_confirmed_initial_member =
+                self.members().votes(self.id()) && self.log_names_initial_member();
+        }
     }
 
     /// Whether this is a joining node that knows of a committed entry after `last`. A candidate
