@@ -186,8 +186,9 @@ impl<S: Storage + ?Sized> Storage for Box<S> {
 /// The store lives as long as the node's handle, which can outlive the storage. It must therefore
 /// not keep a directory locked after the storage is dropped.
 ///
-/// The methods may block. Only the snapshot, transfer and apply threads call them, without holding
-/// the node's lock. Calls for the same snapshot never overlap, except for `open`.
+/// The methods may block. They are called without the node's lock: at startup, for a backup, and by
+/// the snapshot, transfer and apply threads. Calls for the same snapshot never overlap, except for
+/// `open`.
 ///
 /// A [`SnapshotHead`] describes a snapshot, and the [`Position`] of its last entry identifies it.
 ///

@@ -11,9 +11,11 @@ use biglock::{
     StorageError,
 };
 use biglock_doubles::data_folder::{open, state, write};
+use biglock_doubles::disk::FakeDisk;
 use biglock_doubles::watchdog::start_node;
 
 use crate::folder;
+use crate::scripted::open_fake;
 
 const FILE: &str = "identity.biglock";
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -159,4 +161,15 @@ fn the_seed_of_the_program_decides_no_folder_number_and_no_seal() {
     });
     assert_ne!(one.0, other.0);
     assert!(one.1 != other.1, "two logs have the same seal");
+}
+
+/// A new file would need disk space, and would lose the owner and permissions of the old one.
+#[test]
+fn an_ordinary_start_keeps_the_identity_file() {
+    let disk = FakeDisk::default();
+    let start = || {
+        open_fake(&disk).identity(&Outside::caller()).unwrap();
+        disk.file("identity.biglock").unwrap()
+    };
+    assert_eq!(start(), start());
 }

@@ -19,13 +19,14 @@ use biglock_base::codec;
 use biglock_raft::{Identity, NodeId, StorageId};
 
 use super::error::{REPLACE, refused, unreadable, unwritable};
-use super::files::{File, Folder};
+use super::files::Folder;
 use super::log::record::checksum_of;
 use crate::StorageError;
 use crate::error::means_no_room;
 
 const FILE: &str = "identity.biglock";
-/// The temporary name of a new identity file, until it is durable.
+/// The temporary name of a new identity file, until it is durable. If a file with this name is
+/// left over, the last update has failed.
 const UNFINISHED: &str = "identity.new";
 
 const MAGIC: &[u8; 16] = b"biglock-identity";
@@ -35,7 +36,7 @@ const VERSION: u8 = 1;
 pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, StorageError> {
     let path = folder.path(FILE);
     if let Some(identity) = read(folder, node)? {
-        rewrite(folder, &encode(node, &identity)).map_err(unwritable(&path))?;
+        repeat_failed_write(folder, node, &identity).map_err(unwritable(&path))?;
         return Ok(identity);
     }
     let random = folder.random().map_err(unwritable(&path))?;
@@ -103,43 +104,41 @@ fn decode(bytes: &[u8], path: &Path, node: NodeId) -> Result<Identity, StorageEr
     Ok(identity)
 }
 
-/// Writes the file again. If the previous process failed to fsync the directory, its rename may
-/// exist only in the kernel's cache, even after another fsync has succeeded.
+/// Writes the file again if its last update has failed. After a failed directory fsync, the rename
+/// may exist only in the kernel's cache, even once another fsync has succeeded.
 ///
-/// A node must be able to start on a full disk. It then relies on the directory fsync made when the
-/// storage was opened, which is enough unless an fsync has failed.
-fn rewrite(folder: &dyn Folder, bytes: &[u8]) -> io::Result<()> {
-    match write_unfinished(folder, bytes) {
-        Err(error) if means_no_room(&error) => {
-            let _ = folder.remove(UNFINISHED);
-            Ok(())
-        }
-        file => publish(folder, file?),
+/// A node must be able to start on a full disk, so a lack of space leaves this to the next start.
+fn repeat_failed_write(folder: &dyn Folder, node: NodeId, identity: &Identity) -> io::Result<()> {
+    if !folder.names()?.iter().any(|name| name == UNFINISHED) {
+        return Ok(());
+    }
+    match replace(folder, node, identity) {
+        Err(error) if means_no_room(&error) => Ok(()),
+        replaced => replaced.and_then(|()| sync_name(folder)),
     }
 }
 
 /// Replaces the identity, and returns when it is durable.
 pub(super) fn write(folder: &dyn Folder, node: NodeId, identity: &Identity) -> io::Result<()> {
-    publish(folder, write_unfinished(folder, &encode(node, identity))?)
+    replace(folder, node, identity)?;
+    sync_name(folder)
 }
 
-fn encode(node: NodeId, identity: &Identity) -> Vec<u8> {
+/// Writes and fsyncs a new file, and renames it. The old file stays intact if this fails.
+fn replace(folder: &dyn Folder, node: NodeId, identity: &Identity) -> io::Result<()> {
     let payload = codec::encode(&(node, identity));
     let checksum = checksum_of(0, &payload).to_be_bytes();
-    [MAGIC.as_slice(), &[VERSION], &checksum, &payload].concat()
-}
-
-fn write_unfinished(folder: &dyn Folder, bytes: &[u8]) -> io::Result<Box<dyn File>> {
+    let bytes = [MAGIC.as_slice(), &[VERSION], &checksum, &payload].concat();
     let mut file = folder.create(UNFINISHED)?;
-    file.write_at(0, bytes)?;
-    Ok(file)
+    file.write_at(0, &bytes)?;
+    file.sync()?;
+    folder.rename(UNFINISHED, FILE)
 }
 
-/// Makes the unfinished file durable under its final name.
-fn publish(folder: &dyn Folder, mut file: Box<dyn File>) -> io::Result<()> {
-    file.sync()?;
-    folder.rename(UNFINISHED, FILE)?;
-    folder.sync()
+/// Makes the rename durable. If that fails, leaves a sign for the next start.
+fn sync_name(folder: &dyn Folder) -> io::Result<()> {
+    let synced = folder.sync();
+    synced.inspect_err(|_| drop(folder.create(UNFINISHED)))
 }
 
 fn split(bytes: &[u8]) -> Option<(u8, u32, &[u8])> {

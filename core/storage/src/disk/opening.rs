@@ -50,9 +50,10 @@ impl DiskStorage {
     ///
     /// # Errors
     /// If the directory cannot be created, read or written, is already in use by any process,
-    /// belongs to another node, or has an unsupported format. Also if any of its data is corrupt,
-    /// missing, or older than what the node acknowledged. These errors leave the directory
-    /// unchanged. A `biglock.redb` database is an error too, unless the `redb` feature is enabled.
+    /// belongs to another node, or has an unsupported format. Also if any data that it still needs
+    /// is corrupt, missing, or older than what the node acknowledged. These errors leave the
+    /// directory unchanged. A `biglock.redb` database is an error too, unless the `redb` feature is
+    /// enabled.
     ///
     /// Also fails if `biglock restore` or `biglock recover` has not finished the directory, unless
     /// its files show that a node has run there since, as releases up to 0.3.8 allowed.

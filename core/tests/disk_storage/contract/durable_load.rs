@@ -161,4 +161,7 @@ fn a_disk_storage_loads_on_a_full_disk() {
     let before = start();
     disk.limit(Some(0));
     assert_eq!(start(), before);
+    // This leftover of a failed update makes the start try to rewrite the identity.
+    disk.put("identity.new", b"");
+    assert_eq!(start().0, before.0);
 }

@@ -61,10 +61,17 @@ pub(crate) fn read(
             Err(error) => failure = Some(error),
         }
     }
-    match failure {
-        Some(error) => whole.filter(Recovered::is_self_contained).ok_or(error),
-        None => Ok(whole.expect("there is a segment")),
+    if let Some(error) = failure {
+        if !whole.as_ref().is_some_and(Recovered::is_self_contained) {
+            return Err(error);
+        }
+        let problem = error.problem();
+        tracing::warn!(
+            target: "biglock::disk", node = id.0,
+            "{problem}; nothing is lost, because a snapshot has replaced that file; check the disk"
+        );
     }
+    Ok(whole.expect("there is a segment"))
 }
 
 /// Replays the segment that begins with write number `first`, on top of the segments in `before`.
