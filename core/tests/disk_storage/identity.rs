@@ -2,12 +2,14 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use biglock::disk_parts::Sizes;
 use biglock::kv::{Command, KvStore};
 use biglock::raft::{ClusterId, Identity, Mismatch, Registry};
 use biglock::{
-    Batch, Config, DiskStorage, LocalNetwork, NoLeader, Node, NodeId, Outside, Storage,
+    Batch, Clock, Config, DiskStorage, LocalNetwork, NoLeader, Node, NodeId, Outside, Storage,
     StorageError,
 };
 use biglock_doubles::data_folder::{open, state, write};
@@ -172,4 +174,27 @@ fn an_ordinary_start_keeps_the_identity_file() {
         disk.file("identity.biglock").unwrap()
     };
     assert_eq!(start(), start());
+}
+
+/// A failed directory fsync at startup can discard a rename that a killed process left pending.
+#[test]
+fn an_identity_survives_a_kill_then_a_failed_start_then_a_power_failure() {
+    let first = FakeDisk::default();
+    let mut storage = open_fake(&first);
+    first.take_tape();
+    identity(&mut storage).unwrap();
+    for killed in first.take_tape() {
+        for syncs in 0..6 {
+            let disk = FakeDisk::new(killed.clone());
+            disk.fail_after(Some(syncs));
+            let folder = Arc::new(disk.clone());
+            let opened = DiskStorage::open_in(folder, NodeId(1), Sizes::default(), Clock::manual());
+            drop(opened.and_then(|mut storage| identity(&mut storage)));
+            disk.fail_after(None);
+            let used = identity(&mut open_fake(&disk)).unwrap();
+            let disk = FakeDisk::new(disk.state().crashed(|_, _| false));
+            let found = identity(&mut open_fake(&disk)).unwrap();
+            assert_eq!(found, used, "after {syncs} fsyncs");
+        }
+    }
 }

@@ -135,8 +135,9 @@ fn replace(folder: &dyn Folder, node: NodeId, identity: &Identity) -> io::Result
     folder.rename(UNFINISHED, FILE)
 }
 
-/// Makes the rename durable. If that fails, leaves a sign for the next start.
-fn sync_name(folder: &dyn Folder) -> io::Result<()> {
+/// Fsyncs the directory while a rename of the identity file may be pending, even one by an earlier
+/// process. A failed fsync can discard that rename, so it leaves a sign for the next start.
+pub(super) fn sync_name(folder: &dyn Folder) -> io::Result<()> {
     let synced = folder.sync();
     synced.inspect_err(|_| drop(folder.create(UNFINISHED)))
 }

@@ -22,7 +22,7 @@ use super::snapshot::store::Snapshots;
 use super::space::shortage::with_room;
 use super::space::{large_files, old_files};
 use super::storage::{DiskStorage, take_unneeded};
-use super::unfinished;
+use super::{identity, unfinished};
 use crate::{StorageError, compat};
 
 /// The files to lock. An operator may delete `lock` because it looks stale, so `biglock.writes` is
@@ -182,7 +182,7 @@ fn continue_log(
 ) -> io::Result<Segment> {
     let (folder, writes) = (&*shared.folder, log.state.now.writes);
     // The previous process may have been killed between creating a file and fsyncing the directory.
-    folder.sync()?;
+    identity::sync_name(folder)?;
     // If no write began after the last valid record, any bytes after that record are stale data in
     // a recycled file, not a torn write. Keep appending to this segment in that case, which avoids
     // needing disk space for a new one.
