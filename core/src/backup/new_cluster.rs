@@ -49,6 +49,9 @@ pub struct RestoreOptions {
 /// never partial. If the storage fails in the final write, or the process dies, the storage is
 /// afterwards either empty or complete. Open it again and repeat the restore, which returns
 /// [`BackupError::NotEmpty`] if it was complete. Any other error leaves the storage as it was.
+///
+/// [`WithSnapshotFiles`](crate::WithSnapshotFiles) may refuse the repeated restore, because the
+/// first attempt left a snapshot next to an empty storage. Use a new snapshot directory then.
 pub fn restore(
     input: impl Read,
     storage: &mut (impl Storage + ?Sized),
