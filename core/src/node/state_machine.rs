@@ -164,6 +164,9 @@ pub trait StateMachine: Send {
 
     /// Replaces the state with that of a snapshot.
     ///
+    /// A thread that has passed its read barrier may read at any time, even after this method has
+    /// failed. So build the new state separately, and make it visible in one step.
+    ///
     /// # Errors
     /// If the snapshot cannot be read. The node stops, because it cannot continue without its
     /// state.

@@ -167,7 +167,7 @@ impl<S: State> TypedNode<S> {
     /// See [`Node::read_barrier`].
     pub fn read<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, ReadError> {
         self.node.read_barrier()?;
-        Ok(self.state.read(read))
+        Ok(self.state.read_intact(read)?)
     }
 
     /// The async version of [`read`](TypedNode::read). The read barrier starts when this method is
@@ -185,7 +185,7 @@ impl<S: State> TypedNode<S> {
         poll_fn(move |context| {
             ready!(Pin::new(&mut barrier).poll(context))?;
             let read = read.take().expect("a future is not polled after its end");
-            Poll::Ready(Ok(state.read(read)))
+            Poll::Ready(Ok(state.read_intact(read)?))
         })
     }
 }

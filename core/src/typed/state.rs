@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::encoding::{Command, TypedError, apply, decode};
 use crate::lock::{catch_panic, opaque_debug};
 use crate::node::wiring::ReuseWatch;
-use crate::{Applied, RestoreError, StateMachine, codec};
+use crate::{Applied, RestoreError, StateMachine, Stopped, codec};
 
 /// A replicated state whose snapshot is its encoded value. [`Typed`] makes it a [`StateMachine`].
 pub trait State: Serialize + DeserializeOwned + Send {
@@ -34,28 +34,54 @@ pub struct Typed<S>(Arc<Shared<S>>);
 
 #[derive(Default)]
 struct Shared<S> {
-    state: Mutex<S>,
+    state: Mutex<Locked<S>>,
     reuse: ReuseWatch,
+}
+
+#[derive(Default)]
+struct Locked<S> {
+    value: S,
+    /// Set while a command runs, so it stays set if the command panics. The lock's poisoning cannot
+    /// show this, because a panicking reader poisons the lock too.
+    is_partial: bool,
+}
+
+impl<S> Locked<S> {
+    fn new(value: S) -> Locked<S> {
+        let is_partial = false;
+        Locked { value, is_partial }
+    }
 }
 
 impl<S> Typed<S> {
     /// Creates a state machine from the initial state, which must be the same on every node.
     pub fn new(state: S) -> Typed<S> {
         Typed(Arc::new(Shared {
-            state: Mutex::new(state),
+            state: Mutex::new(Locked::new(state)),
             reuse: ReuseWatch::default(),
         }))
     }
 
-    /// Reads the state of this node. Commands wait until `read` returns. The state may be stale;
-    /// [`TypedNode::read`](super::TypedNode::read) is linearizable.
+    /// Reads the state of this node. Commands wait until `read` returns. The state may be stale,
+    /// and half-updated after a command has panicked. [`TypedNode::read`](super::TypedNode::read)
+    /// is linearizable.
     pub fn read<R>(&self, read: impl FnOnce(&S) -> R) -> R {
-        read(&self.state())
+        read(&self.state().value)
+    }
+
+    /// Like `read`, but fails if a command has panicked. A read barrier does not rule that out,
+    /// because the command can run between the barrier and the read.
+    pub(super) fn read_intact<R>(&self, read: impl FnOnce(&S) -> R) -> Result<R, Stopped> {
+        let state = self.state();
+        if state.is_partial {
+            return Err(Stopped::Panicked { thread: "apply" });
+        }
+        Ok(read(&state.value))
     }
 
     /// Locks the state. Poisoning is ignored, because a panicking reader has changed nothing and a
     /// panicking command stops the node.
-    fn state(&self) -> MutexGuard<'_, S> {
+    fn state(&self) -> MutexGuard<'_, Locked<S>> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -63,14 +89,20 @@ impl<S> Typed<S> {
 impl<S: State> StateMachine for Typed<S> {
     fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
         self.0.reuse.applies(at, "Typed");
-        apply(at, command, |command| self.state().apply(at, command))
+        apply(at, command, |command| {
+            let mut state = self.state();
+            state.is_partial = true;
+            let reply = state.value.apply(at, command);
+            state.is_partial = false;
+            reply
+        })
     }
 
     /// # Panics
     /// If the state cannot be encoded, or cannot be decoded after encoding. The node then stops,
     /// and keeps the log that the snapshot would have replaced.
     fn snapshot(&mut self) -> Bytes {
-        let encoded = codec::try_encode(&*self.state());
+        let encoded = codec::try_encode(&self.state().value);
         let checked = encoded.and_then(|bytes| match decode::<S>(&bytes) {
             Ok(_) => Ok(bytes),
             Err(why) => Err(why.to_string()),
@@ -87,7 +119,7 @@ impl<S: State> StateMachine for Typed<S> {
             let (name, remedy) = (type_name::<S>(), "run the version that wrote it");
             RestoreError::new(format!("the snapshot is no `{name}`: {why} ({remedy})"))
         })?;
-        *self.state() = state;
+        *self.state() = Locked::new(state);
         self.0.reuse.restored();
         Ok(())
     }
@@ -148,11 +180,13 @@ pub trait Queryable: State {
 
 impl<S: Queryable> Typed<S> {
     /// Answers an encoded query; call it from a transport's read handler. If the query cannot be
-    /// decoded or panics, the result is an encoded error, which [`decode_answer`] reports.
+    /// decoded or panics, the result is an encoded error, which [`decode_answer`] reports. Every
+    /// query gets such an error after a command has panicked.
     pub fn answer(&self, query: &[u8]) -> Bytes {
         let answer = match decode(query) {
-            Ok(query) => catch_panic(|| self.read(|state| state.query(query)))
+            Ok(query) => catch_panic(|| self.read_intact(|state| state.query(query)))
                 .map_err(|why| format!("the query panicked: {why}"))
+                .and_then(|answer| answer.map_err(|why| why.to_string()))
                 .and_then(|answer| {
                     codec::try_encode(&(ANSWERED, answer))
                         .map_err(|why| format!("the node cannot encode the answer: {why}"))

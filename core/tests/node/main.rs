@@ -25,6 +25,7 @@ mod machine_failures;
 mod measures;
 mod member_changes;
 mod no_room;
+mod partial_states;
 mod proposals;
 mod reasons;
 mod release_0_1_0;
