@@ -32,7 +32,7 @@ pub(super) struct Checks {
     commands: BTreeMap<(u64, u64), Bytes>,
     /// What a restored cluster adds to the numbers of its sessions.
     session_offset: u64,
-    configurations: Configurations,
+    pub(super) configurations: Configurations,
     /// The sessions, if the test stays below their limits.
     pub(super) sessions: Option<SessionModel>,
     /// Whether a node has a wrong folder or a wrong address.

@@ -25,15 +25,21 @@ goals! {
     BacklogFull,
     Backup,
     Bookmarks,
+    ChangeBeforeRegistration,
     Confirmation,
     EntriesFromDisk,
     FailedCommand,
+    ForcedPromotion,
     ForeignReply,
     ForeignRequest,
     FormerMemberRestored,
     FormerSession,
+    FoundersReplaced,
+    GrowthFromOne,
     HandOver,
     HungFiles,
+    JoinerCutOff,
+    JoinerRestarted,
     LeaderInMajority,
     LeaderOutsideMajority,
     LeaderProcessEnded,
@@ -55,6 +61,9 @@ goals! {
     ReadGivenUp,
     RefusedVote,
     Replacement,
+    ReusedIdInOldConfiguration,
+    ReusedIdMeetsLaggingNode,
+    ReusedIdRestarted,
     SecondProgressCheck,
     SessionExpired,
     SnapshotInPieces,
@@ -70,7 +79,7 @@ goals! {
 
 /// A set of situations.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Goals(u64);
+pub(super) struct Goals(u128);
 
 impl Goals {
     pub(super) fn add(&mut self, other: Goals) {

@@ -202,6 +202,7 @@ macro_rules! lab_suite {
                 replacements 3,
                 states_on_disk 70,
                 two_clusters 2,
+                growth 25,
                 a_faulty_minority 3,
                 safety_holds_under_random_schedules 100,
                 once_the_network_heals_a_leader_is_elected_and_stays 60,

@@ -1,7 +1,7 @@
 //! Computes the expected members, their data directory IDs and the client sessions from the
 //! committed entries alone. The simulator compares each node's state with the result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use biglock::node::Reply;
@@ -18,6 +18,8 @@ pub(super) struct Configurations {
     registries: BTreeMap<u64, Registry>,
     /// The log time of the last committed entry.
     time: Time,
+    /// The nodes that were promoted by force, which does not wait for their registration.
+    pub(super) forced: BTreeSet<NodeId>,
 }
 
 fn as_of<T>(all: &BTreeMap<u64, T>, index: u64) -> Option<&T> {
@@ -44,7 +46,10 @@ impl Configurations {
             "entry {index} changes the number of the cluster"
         );
         if let Some(members) = as_of(&self.members, index) {
-            enforce(check_voters(members, &new));
+            self.forced.retain(|id| !new.folders.contains_key(id));
+            let mut allowed = new.clone();
+            (allowed.folders).extend(self.forced.iter().map(|&id| (id, None)));
+            enforce(check_voters(members, &allowed));
         }
         self.registries.insert(index, new);
     }

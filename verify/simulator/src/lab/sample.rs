@@ -12,6 +12,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("swarm::replacements", swarm::SEEDS),
     ("swarm::states_on_disk", swarm::SEEDS),
     ("swarm::two_clusters", 20),
+    ("swarm::growth", 80),
     ("swarm::a_faulty_minority", 50),
     ("swarm::safety_holds_under_random_schedules", 10),
     ("holes::the_leaders_disk_stalls", 3),

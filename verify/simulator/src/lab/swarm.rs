@@ -35,6 +35,7 @@
 mod disks;
 mod faults;
 mod foreign;
+mod growth;
 mod lasting;
 mod late_step_down;
 mod load;
@@ -44,6 +45,7 @@ mod operator;
 mod progress;
 mod recovery;
 mod restores;
+mod reuse;
 mod schedules;
 mod setup;
 
@@ -87,6 +89,8 @@ enum Focus {
     Disks,
     /// Has faults of its own, and no leases: see [`schedules`].
     Schedules,
+    /// Has phases of its own: see [`mod@growth`].
+    Growth,
 }
 
 impl Focus {
@@ -126,6 +130,11 @@ pub fn two_clusters(seed: u64) {
     run(seed, Focus::TwoClusters);
 }
 
+/// A small cluster grows and replaces its members. Faults interrupt the nodes that catch up.
+pub fn growth(seed: u64) {
+    run(seed, Focus::Growth);
+}
+
 /// Disks are damaged, hang or lose their directory, and machines are off. At first that hits any
 /// number of nodes. Then it hits a minority, and the others must serve before anything is repaired.
 pub fn a_faulty_minority(seed: u64) {
@@ -152,12 +161,20 @@ pub fn goals_are_reached(seed: u64) {
             ("swarm::states_on_disk", StatesOnDisk),
             ("swarm::two_clusters", TwoClusters),
             ("swarm::safety_holds_under_random_schedules", Schedules),
+            ("swarm::growth", Growth),
         ] {
             let known = recent_goals().get(&(seed, focus)).copied();
             reached.add(known.unwrap_or_else(|| run_as(name, seed, |seed| run(seed, focus))));
             if reached.missing().is_empty() {
                 return;
             }
+        }
+    }
+    // Only about one run in twelve connects a reused ID to a lagging node, so a few ranges miss it.
+    for seed in (SEEDS..3 * SEEDS).map(|less| seed.wrapping_sub(less)) {
+        reached.add(run_as("swarm::growth", seed, |seed| run(seed, Growth)));
+        if reached.missing().is_empty() {
+            return;
         }
     }
     panic!("no run reaches the goals {:?}", reached.missing());
@@ -194,6 +211,10 @@ pub fn an_old_copy_is_expelled(seed: u64) {
 
 fn run(seed: u64, focus: Focus) -> Goals {
     let mut swarm = Swarm::new(seed, focus);
+    if focus == Focus::Growth {
+        swarm.grow();
+        return remember_goals(seed, focus, swarm.finish());
+    }
     if focus == Focus::TwoClusters || swarm.one_in(2) {
         swarm.sim.run_for(TIMEOUT * 2);
     }
@@ -210,7 +231,10 @@ fn run(seed: u64, focus: Focus) -> Goals {
     }
     swarm.endure_faults();
     swarm.cause_faults(10);
-    let reached = swarm.finish();
+    remember_goals(seed, focus, swarm.finish())
+}
+
+fn remember_goals(seed: u64, focus: Focus, reached: Goals) -> Goals {
     let mut recent = recent_goals();
     recent.retain(|(other, _), _| other.wrapping_sub(seed).wrapping_add(SEEDS) <= 2 * SEEDS);
     recent.insert((seed, focus), reached);
@@ -232,6 +256,7 @@ struct Swarm {
     slowed: BTreeSet<NodeId>,
     /// The messages of another cluster, each with the time at which it was sent.
     foreign: Vec<(Time, Message)>,
+    fleet: growth::Fleet,
 }
 
 impl Swarm {
@@ -273,7 +298,9 @@ impl Swarm {
     }
 
     fn any_node(&mut self) -> NodeId {
-        self.choose(&self.ids())
+        let mut ids = self.ids();
+        ids.retain(|id| !self.fleet.offline.contains(id));
+        self.choose(&ids)
     }
 
     /// A leader of any term, or else any node.

@@ -95,6 +95,7 @@ impl Swarm {
             Focus::StatesOnDisk => &[Crash, Restart, Isolate, Snapshot, StallDisk],
             Focus::Disks => &[Degrade, Degrade, Isolate, Snapshot],
             Focus::Replacements => &[Replace, Replace, ChangeMembers, ChangeMembers, Snapshot],
+            Focus::Growth => &[Crash, Restart, Transfer],
             Focus::Schedules => &[
                 Restart,
                 Isolate,

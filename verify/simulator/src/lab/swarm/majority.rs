@@ -24,7 +24,7 @@ impl Swarm {
     }
 
     /// The committed members, and those of each entry that may still be committed.
-    fn possible_members(&self) -> Vec<Members> {
+    pub(super) fn possible_members(&self) -> Vec<Members> {
         let committed = self.sim.last_committed();
         let term = self.sim.committed(committed).map(|entry| entry.term);
         let mut all = vec![self.committed_members()];

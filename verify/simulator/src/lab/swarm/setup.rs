@@ -38,7 +38,7 @@ pub(super) struct Shared {
 }
 
 impl Swarm {
-    /// Starts a cluster, and one or two nodes that wait to be added.
+    /// Starts a cluster, and up to two nodes that wait to be added.
     pub(super) fn new(seed: u64, focus: Focus) -> Swarm {
         let seed = seed ^ ((focus as u64) << 56);
         let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
@@ -57,12 +57,14 @@ impl Swarm {
             session: 0,
             slowed: BTreeSet::new(),
             foreign: Vec::new(),
+            fleet: Default::default(),
         };
         let is_schedule = focus == Focus::Schedules;
         let leases = focus == Focus::Leases || (!is_schedule && swarm.one_in(4));
         let needs_identities = matches!(focus, Focus::Replacements | Focus::TwoClusters);
         swarm.shared = Shared {
-            identities: needs_identities || !swarm.one_in(4),
+            identities: needs_identities
+                || !swarm.one_in(if focus == Focus::Growth { 3 } else { 4 }),
             simple_storages: !needs_identities && swarm.one_in(3),
             leases,
             pre_vote: !swarm.one_in(if is_schedule { 2 } else { 6 }),
@@ -78,16 +80,22 @@ impl Swarm {
             max_payload: swarm.choose(&[256, 256, 1024]),
         };
         swarm.sim.context.wrong_checks.are_sporadic = swarm.shared.sporadic_checks;
+        swarm.fleet.keeps_history = focus == Focus::Growth && !swarm.one_in(4);
         swarm.draw_faults();
         let size = match focus {
             Focus::Nothing => swarm.choose(&[1, 2, 3, 3, 4, 5]),
             Focus::Schedules => swarm.choose(&[1, 2, 3, 4, 5]),
             Focus::Replacements => swarm.choose(&[3, 4]),
+            Focus::Growth => swarm.choose(&[1, 1, 1, 1, 2, 3]),
             Focus::Disks => swarm.choose(&[3, 4, 5, 5]),
             _ => swarm.choose(&[3, 3, 3, 4, 5]),
         };
         let founders = Members::voting((1..=size).map(NodeId));
-        let spare = if is_schedule { 2 } else { 1 };
+        let spare = match focus {
+            Focus::Schedules => 2,
+            Focus::Growth => 0,
+            _ => 1,
+        };
         for id in (1..=size + spare).map(NodeId) {
             let members = Some(founders.clone()).filter(|members| members.contains(id));
             let settings = Settings::new(id, members.unwrap_or_default());
@@ -144,13 +152,21 @@ impl Swarm {
         planned.retain(|_, event| !matches!(event, Event::Deliver(message) if is_lost(message)));
     }
 
-    /// Starts a node with new settings, unless it runs.
+    /// Starts a node with new settings, unless it runs or is out of service.
     pub(super) fn start(&mut self, id: NodeId) {
         if self.sim.is_up(id) {
             return;
         }
         // It may have stopped because of its disk.
         self.sim.shut_down(id);
+        self.machine(id).foreign_node = None;
+        if !self.stays_offline(id) {
+            self.boot(id);
+        }
+    }
+
+    /// Starts a machine that is down, with new settings.
+    pub(super) fn boot(&mut self, id: NodeId) {
         self.sim.disk(id).repair();
         let disk = self.sim.disk(id);
         if !self.is_slow(id) && !disk.files_hang() && disk.faults().stalled_until <= self.sim.now()
@@ -178,11 +194,15 @@ impl Swarm {
             check_quorum: self.shared.check_quorum,
             lease: has_lease.then(|| longest / 20 * 9),
             max_payload: self.shared.max_payload,
-            max_in_flight: self.choose(&[1, 2, 4, 16]),
+            max_in_flight: match self.focus {
+                Focus::Growth => self.choose(&[1, 1, 1, 2, 16]),
+                _ => self.choose(&[1, 2, 4, 16]),
+            },
             max_unapplied: self.choose(&[800, 4000, 1 << 20]),
             max_reads: self.choose(&[4, 1000]),
             snapshot_every: match self.focus {
                 Focus::Snapshots | Focus::Replacements => self.choose(&[300, 1500]),
+                _ if self.fleet.keeps_history => 1 << 20,
                 _ => self.choose(&[1000, 5000, 1 << 20]),
             },
             keep_entries: self.choose(&[0, 2, 20]),
