@@ -9,6 +9,7 @@ mod node;
 mod outages;
 mod pool;
 mod sender;
+mod stale_replies;
 mod timeouts;
 mod windows;
 

@@ -11,6 +11,7 @@ mod release_0_1_0;
 #[path = "../samples/mod.rs"]
 mod samples;
 mod slow_links;
+mod socket_faults;
 mod virtual_time;
 
 use std::collections::BTreeMap;

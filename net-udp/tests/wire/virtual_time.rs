@@ -1,7 +1,7 @@
 //! The shipped transport on a network in virtual time. One thread takes all its turns.
 
 pub mod cluster;
-mod host;
+pub mod host;
 pub mod network;
 pub mod service;
 

@@ -91,6 +91,12 @@ impl Site {
             .schedule(self.now() + wait, Event::Change(Box::new(change)));
     }
 
+    /// Makes a datagram from this host arrive at the client.
+    pub fn arrive_after(&mut self, wait: Duration, host: u64, datagram: Vec<u8>) {
+        self.network
+            .schedule(self.now() + wait, Event::FromNode(host, datagram));
+    }
+
     /// Lets time pass while the client is idle.
     pub fn pause(&mut self, time: Duration) {
         let (until, mut unread) = (self.now() + time, Vec::new());

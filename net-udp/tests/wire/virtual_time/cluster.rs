@@ -126,6 +126,10 @@ impl Cluster {
         &self.nodes[node].raft
     }
 
+    pub fn hosts(&self) -> impl Iterator<Item = &Host> {
+        self.nodes.iter().map(|node| &node.host)
+    }
+
     /// Whether this node has the whole log of the leader.
     pub fn has_caught_up(&self, node: usize) -> bool {
         self.raft(node).log().last() == self.raft(0).log().last()

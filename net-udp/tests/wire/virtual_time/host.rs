@@ -1,7 +1,7 @@
 //! A transport whose socket is in memory, and the turns of its threads.
 
-use std::collections::VecDeque;
-use std::io;
+use std::collections::{BTreeSet, VecDeque};
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
@@ -20,6 +20,79 @@ pub struct Socket {
     receive_buffer: Option<usize>,
     sent: Mutex<Vec<Parcel>>,
     arrived: Mutex<VecDeque<(SocketAddr, Vec<u8>)>>,
+    pub faults: Mutex<Faults>,
+}
+
+/// Something that a real socket can do at any call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    /// A send leaves the send buffer half full, until the next send.
+    Congested,
+    SendFails,
+    BatchFails,
+    /// A signal or an ICMP error interrupts a receive.
+    ReceiveFails,
+    /// One receive returns several datagrams (GRO).
+    Coalesced,
+}
+
+/// The faults of one socket. By default, it has none.
+#[derive(Default)]
+pub struct Faults {
+    /// The probability of each fault, per call.
+    rates: Vec<(Fault, f64)>,
+    random: Rng,
+    is_congested: bool,
+    pub happened: BTreeSet<Fault>,
+}
+
+impl Faults {
+    pub fn new(rates: Vec<(Fault, f64)>, random: Rng) -> Faults {
+        Faults {
+            rates,
+            random,
+            ..Faults::default()
+        }
+    }
+
+    fn happens(&mut self, fault: Fault) -> bool {
+        let rate = self.rates.iter().find(|(kind, _)| *kind == fault);
+        let happens = rate.is_some_and(|(_, rate)| self.random.f64() < *rate);
+        self.happened.extend(happens.then_some(fault));
+        happens
+    }
+
+    fn fail(&mut self, fault: Fault, errors: &[ErrorKind]) -> io::Result<()> {
+        if self.happens(fault) {
+            return Err(errors[self.random.usize(..errors.len())].into());
+        }
+        Ok(())
+    }
+
+    fn on_send(&mut self, fault: Fault) -> io::Result<()> {
+        use ErrorKind::*;
+        self.is_congested = self.happens(Fault::Congested);
+        self.fail(
+            fault,
+            &[
+                WouldBlock,
+                Interrupted,
+                OutOfMemory,
+                PermissionDenied,
+                InvalidInput,
+                NetworkUnreachable,
+                ConnectionRefused,
+            ],
+        )
+    }
+
+    pub fn on_receive(&mut self) -> io::Result<()> {
+        use ErrorKind::*;
+        self.fail(
+            Fault::ReceiveFails,
+            &[Interrupted, ConnectionRefused, ConnectionReset],
+        )
+    }
 }
 
 struct Seeded(Mutex<Rng>);
@@ -58,11 +131,21 @@ impl Host {
         }
     }
 
+    /// Whether every transfer has ended, and every request has its reply.
+    pub fn is_idle(&self) -> bool {
+        let (monitor, outside) = (self.udp.monitor(), &mut Outside::caller());
+        monitor.enter(outside, "read the state", |state| state.is_idle())
+    }
+
     /// Takes the turns of the sender that are due, and returns the time of the next one.
     pub fn run_sender(&self, now: Time) -> Time {
         let (monitor, outside) = (self.udp.monitor(), &mut Outside::caller());
         for _ in 0..10_000 {
             let alarm = monitor.enter(outside, "read the timer", |state| {
+                assert!(
+                    !state.is_sending(),
+                    "no large message can be sent: `sending` is set, but no thread holds packets"
+                );
                 state.alarm(WaiterKind::Sender).unwrap_or(Time::NEVER)
             });
             if alarm > now {
@@ -94,14 +177,16 @@ impl Socket {
 
 impl Datagrams for Socket {
     fn send(&self, bytes: &[u8], to: SocketAddr, _: Option<IpAddr>) -> io::Result<()> {
+        self.faults.lock().unwrap().on_send(Fault::SendFails)?;
         self.sent.lock().unwrap().push((to, vec![bytes.into()]));
         Ok(())
     }
 
     fn send_batch(&self, batch: Batch<'_>, to: SocketAddr, _: Option<IpAddr>) -> io::Result<()> {
         if !self.has_offload {
-            return Err(io::ErrorKind::Unsupported.into());
+            return Err(ErrorKind::Unsupported.into());
         }
+        self.faults.lock().unwrap().on_send(Fault::BatchFails)?;
         let datagrams = batch.datagrams().map(Vec::from).collect();
         self.sent.lock().unwrap().push((to, datagrams));
         Ok(())
@@ -109,13 +194,42 @@ impl Datagrams for Socket {
 
     fn receive(&self, buffer: &mut [u8], _: bool) -> io::Result<Received> {
         let received = self.receive_now(buffer);
-        received.ok_or(io::ErrorKind::TimedOut.into())
+        received.ok_or(ErrorKind::TimedOut.into())
     }
 
     fn receive_now(&self, buffer: &mut [u8]) -> Option<Received> {
         let (from, bytes) = self.arrived.lock().unwrap().pop_front()?;
         buffer[..bytes.len()].copy_from_slice(&bytes);
         Some((bytes.len(), from, None))
+    }
+
+    fn receive_batch(&self, buffer: &mut [u8], _: bool) -> io::Result<(Received, usize)> {
+        self.faults.lock().unwrap().on_receive()?;
+        let received = self.receive_batch_now(buffer);
+        received.ok_or(ErrorKind::TimedOut.into())
+    }
+
+    /// Like Linux, coalesces datagrams of one source and length. The last one may be shorter.
+    fn receive_batch_now(&self, buffer: &mut [u8]) -> Option<(Received, usize)> {
+        let (stride, from, own) = self.receive_now(buffer)?;
+        let (mut arrived, mut length) = (self.arrived.lock().unwrap(), stride);
+        while let Some((source, next)) = arrived.front()
+            && self.has_offload
+            && *source == from
+            && (1..=stride).contains(&next.len())
+            && length.is_multiple_of(stride)
+            && length + next.len() <= buffer.len()
+            && self.faults.lock().unwrap().happens(Fault::Coalesced)
+        {
+            buffer[length..][..next.len()].copy_from_slice(next);
+            length += next.len();
+            arrived.pop_front();
+        }
+        Some(((length, from, own), stride))
+    }
+
+    fn is_congested(&self) -> bool {
+        self.faults.lock().unwrap().is_congested
     }
 
     fn receive_buffer(&self) -> usize {

@@ -26,8 +26,8 @@ const CLIENT: usize = 1;
 pub struct Site {
     pub network: Network,
     node: Node,
-    host: Host,
-    client: Socket,
+    pub host: Host,
+    pub client: Socket,
 }
 
 #[derive(Clone)]
@@ -71,7 +71,7 @@ impl Service {
 
 impl Site {
     /// Lets this time pass, unless something arrives at the client.
-    fn run_for(&mut self, time: Duration) {
+    pub fn run_for(&mut self, time: Duration) {
         let until = self.network.now() + time;
         loop {
             let due = self.host.run_sender(self.network.now());
@@ -110,6 +110,14 @@ impl Datagrams for Service {
         self.site().client.receive_now(buffer)
     }
 
+    fn receive_batch_now(&self, buffer: &mut [u8]) -> Option<(Received, usize)> {
+        self.site().client.receive_batch_now(buffer)
+    }
+
+    fn is_congested(&self) -> bool {
+        self.site().client.is_congested()
+    }
+
     fn receive_buffer(&self) -> usize {
         // Linux doubles it.
         2 * CLIENT_RECEIVE_BUFFER
@@ -118,9 +126,18 @@ impl Datagrams for Service {
 
 impl ClientDatagrams for Service {
     fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
-        let received = self.receive_now(buffer).or_else(|| {
+        Ok(self.receive_batch_within(buffer, wait)?.0)
+    }
+
+    fn receive_batch_within(
+        &self,
+        buffer: &mut [u8],
+        wait: Duration,
+    ) -> io::Result<(Received, usize)> {
+        self.site().client.faults.lock().unwrap().on_receive()?;
+        let received = self.receive_batch_now(buffer).or_else(|| {
             self.site().run_for(wait);
-            self.receive_now(buffer)
+            self.receive_batch_now(buffer)
         });
         received.ok_or(io::ErrorKind::TimedOut.into())
     }
