@@ -25,7 +25,7 @@ use biglock::{Members, NodeId, Outside, Time, Transport};
 use biglock_udp::internals::Receiver;
 use biglock_udp::{UdpConfig, UdpTransport};
 
-use self::network::{LONG, Network, Peer, entry};
+use self::network::{CONGESTED, LONG, Network, Peer, entry};
 use self::process::{Port, Process, address, config};
 use crate::harness::{Model, Start, Topic};
 use crate::world::{World, heartbeat, miss_heartbeat};
@@ -59,7 +59,7 @@ pub const MODELS: &[Model] = &[
         property: "long messages arrive in order, whichever threads queue, send and confirm them",
         rules: &["wake-up", "transport"],
         threads: 3,
-        goals: &["something to send", "all queues are empty"],
+        goals: &["something to send", EMPTY, CONGESTED],
         body: long_messages,
         ..UDP
     },
@@ -84,7 +84,7 @@ pub const MODELS: &[Model] = &[
         property: "a host name is looked up again and again, but once at a time",
         rules: &["wake-up", "transport"],
         threads: 3,
-        goals: &["something to send", "all queues are empty"],
+        goals: &["something to send", EMPTY],
         body: lookups,
         ..UDP
     },
@@ -92,7 +92,7 @@ pub const MODELS: &[Model] = &[
 
 /// The defaults of a model in which one thread takes all turns, for each combination of choices.
 const SEQUENTIAL: Model = Model {
-    goals: &["all queues are empty"],
+    goals: &[EMPTY],
     ..UDP.sequential()
 };
 
@@ -102,6 +102,7 @@ const PLAIN: Model = Model {
     ..SEQUENTIAL
 };
 
+const EMPTY: &str = "all queues are empty";
 const CHECKED: &str = "all results are compared";
 
 const HOST: &str = "node.example:4000";
@@ -253,6 +254,7 @@ fn before_a_reply(world: &World) -> (Network, u64) {
 fn long_messages(world: &World) {
     let (mut net, index) = before_a_reply(world);
     let process = net.process(1);
+    process.record().is_congested = true;
     process.record().arrived.extend(net.in_flight.pop_front());
     let next = world.choose([Some((1, LONG)), Some((1, 10)), Some((2, LONG)), None]);
     let next = next.map(|(term, length)| [entry(term, index, length)]);

@@ -14,9 +14,11 @@ use biglock_udp::codec::{
 };
 use bytes::Bytes;
 
-use super::network::{CLIENT, Fault, LONG, Network, bytes};
+use super::network::{
+    CLIENT, CONGESTED, DUPLICATED, Fault, LONG, LOST, NOT_SENT, Network, REORDERED, bytes,
+};
 use super::process::{CLUSTER, Datagram, RECEIVE_BUFFER, address, answer, config};
-use super::{SEQUENTIAL, UDP, receiver_thread};
+use super::{EMPTY, SEQUENTIAL, UDP, receiver_thread};
 use crate::harness::Model;
 use crate::world::{DEADLINE, World, heartbeat, run_election};
 
@@ -32,6 +34,7 @@ pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "udp-request-faults",
         property: "a short or long request runs once and gets its reply, with any two faults",
+        goals: &[EMPTY, LOST, DUPLICATED, REORDERED, NOT_SENT, CONGESTED],
         body: faults,
         ..SEQUENTIAL
     },
@@ -324,6 +327,11 @@ fn faults(world: &World) {
     let text = bytes(1, world.choose([10, 500, LONG]));
     client.net.bursts = true;
     client.net.budget = (2, &[Fault::Lost, Fault::Duplicated, Fault::Reordered]);
+    client.net.congest();
+    if world.choose([false, true]) {
+        client.net.budget.0 -= 1;
+        client.net.allow_failed_send();
+    }
     if text.len() == LONG {
         let outcome = client.call(AnyAsk::Read(text.clone()));
         assert!(

@@ -8,9 +8,12 @@ use biglock::{Members, Message, NodeId, Outside, Transport};
 use biglock_udp::Keys;
 use biglock_udp::codec::{self, MAX_DATAGRAM, Part, SAFE_DATAGRAM, STATUS_DATAGRAM};
 
-use super::network::{FAULTS, Fault, LONG, Network, bytes, entry};
+use super::network::{
+    ALTERED, CONGESTED, DELAYED, DUPLICATED, FAULTS, Fault, LONG, LOST, NOT_SENT, Network,
+    REORDERED, REPLAYED, RESTARTED, bytes, entry,
+};
 use super::process::{CLUSTER, Datagram, KEY, address, config};
-use super::{HOST, LOOKUP, SEQUENTIAL, members_with};
+use super::{EMPTY, HOST, LOOKUP, SEQUENTIAL, members_with};
 use crate::harness::Model;
 use crate::world::{World, at, heartbeat, message};
 
@@ -18,30 +21,40 @@ pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "udp-one-fault",
         property: "only what was sent arrives, long messages once and in order, with any one fault",
+        goals: &[
+            EMPTY, LOST, DUPLICATED, REORDERED, DELAYED, REPLAYED, ALTERED, RESTARTED, NOT_SENT,
+            CONGESTED,
+        ],
         body: one_fault,
         ..SEQUENTIAL
     },
     Model {
         name: "udp-two-faults",
         property: "two long messages arrive intact, once and in order, with any two faults",
+        goals: &[
+            EMPTY, LOST, REORDERED, DELAYED, REPLAYED, RESTARTED, CONGESTED, BOTH,
+        ],
         body: two_faults,
         ..SEQUENTIAL
     },
     Model {
         name: "udp-window",
         property: "a transfer stays within its window, and repeats little more than what is lost",
+        goals: &[EMPTY, LOST, DELAYED, RESTARTED, NOT_SENT, CONGESTED],
         body: window,
         ..SEQUENTIAL
     },
     Model {
         name: "udp-interruptions",
         property: "long messages arrive after an outage, a narrower path or a new term",
+        goals: &[EMPTY, NOT_SENT, CONGESTED],
         body: interruptions,
         ..SEQUENTIAL
     },
     Model {
         name: "udp-moves",
         property: "messages follow a node that moves, by the log, its host name or its datagrams",
+        goals: &[EMPTY, LEFT_BEHIND],
         body: moves,
         ..SEQUENTIAL
     },
@@ -70,6 +83,9 @@ pub(crate) const MODELS: &[Model] = &[
         ..SEQUENTIAL
     },
 ];
+
+const BOTH: &str = "two faults happen";
+const LEFT_BEHIND: &str = "a datagram goes to the former address";
 
 /// Two nodes, with and without a key.
 fn pair(world: &World) -> Network {
@@ -126,7 +142,9 @@ fn one_fault(world: &World) {
     configs[0].max_datagram = longest;
     configs[0].peers.insert(NodeId(3), address(3));
     let mut net = Network::new(world, &configs);
-    (net.budget, net.bursts) = ((1, FAULTS), longest != SAFE_DATAGRAM);
+    net.bursts = longest != SAFE_DATAGRAM;
+    net.congest();
+    net.allow_one_fault(FAULTS);
     net.send(&[
         entry(1, 1, 600),
         heartbeat(1, 3, 1),
@@ -177,16 +195,22 @@ fn two_faults(world: &World) {
         Fault::Restart,
     ];
     (net.budget, net.bursts) = ((2, &faults[..]), true);
+    net.congest();
     net.send(&[entry(1, 2, LONG)]);
     net.send(&[entry(1, 3, LONG)]);
     net.finish();
+    if net.faults.len() == 2 {
+        world.reached(BOTH);
+    }
 }
 
 fn window(world: &World) {
     const LENGTH: usize = 60_000;
     world.explore();
     let mut net = Network::pair(world, false);
-    (net.budget, net.bursts) = ((1, &[Fault::Lost, Fault::Late, Fault::Restart][..]), true);
+    net.bursts = true;
+    net.congest();
+    net.allow_one_fault(&[Fault::Lost, Fault::Late, Fault::Restart]);
     net.send(&[entry(1, 1, LENGTH)]);
     net.finish();
     let received: usize = net
@@ -194,12 +218,12 @@ fn window(world: &World) {
         .iter()
         .map(|datagram| datagram.bytes.len())
         .sum();
-    if net.faults != [Fault::Restart] {
-        assert!(
-            received < LENGTH / 5 * 6,
-            "a message of {LENGTH} bytes takes {received}"
-        );
-    }
+    // A restarted receiver needs all fragments again.
+    let again = LENGTH * usize::from(net.faults == [Fault::Restart]);
+    assert!(
+        received < LENGTH / 5 * 6 + again,
+        "a message of {LENGTH} bytes takes {received}"
+    );
     let limit = Duration::from_millis(20) * net.faults.len() as u32;
     assert!(
         net.elapsed <= limit,
@@ -208,9 +232,12 @@ fn window(world: &World) {
 }
 
 fn interruptions(world: &World) {
+    #[derive(Clone, Copy)]
     enum Event {
         Outage,
         LongOutage,
+        /// Every send of this node fails, until node 1 has abandoned its queue.
+        SendsFail(u64),
         NarrowPath,
         NewTerm,
         Repetition,
@@ -218,12 +245,23 @@ fn interruptions(world: &World) {
     use Event::*;
     let mut net = pair(world);
     exchange(&mut net, 1);
+    net.congest();
     let messages = [entry(1, 2, 2 * LONG), entry(1, 3, LONG)];
     messages.chunks(1).for_each(|message| net.send(message));
     for _ in 0..world.choose(0..8) {
         net.step();
     }
-    match world.choose([Outage, LongOutage, NarrowPath, NewTerm, Repetition]) {
+    assert!(!net.process(1).due().1, "no transfer is left to interrupt");
+    let event = world.choose([
+        Outage,
+        LongOutage,
+        SendsFail(1),
+        SendsFail(2),
+        NarrowPath,
+        NewTerm,
+        Repetition,
+    ]);
+    match event {
         Outage => {
             // After many timeouts a transfer begins again, although it may have arrived.
             net.owed.clear();
@@ -239,6 +277,18 @@ fn interruptions(world: &World) {
             net.carries = MAX_DATAGRAM;
             net.send(&messages);
         }
+        SendsFail(id) => {
+            if id == 2 {
+                // Without acks, the transfer restarts with smaller datagrams and arrives again.
+                net.expect(&messages);
+            }
+            net.owed.clear();
+            net.process(id).record().refuses = true;
+            net.settle();
+            assert!(net.faults.contains(&Fault::NotSent), "no send has failed");
+            net.process(id).record().refuses = false;
+            net.send(&messages);
+        }
         NarrowPath => net.carries = 548,
         NewTerm => net.send(&[entry(2, 2, LONG)]),
         // The queue has them, so they arrive once.
@@ -248,6 +298,12 @@ fn interruptions(world: &World) {
             .send(&Outside::claim("leader"), &messages),
     }
     net.finish();
+    let loses = matches!(event, Outage | LongOutage | NarrowPath);
+    assert_eq!(
+        net.not_carried > 0,
+        loses,
+        "whether the path has lost datagrams"
+    );
 }
 
 fn moves(world: &World) {
@@ -288,6 +344,8 @@ fn moves(world: &World) {
     // After a failed lookup, the latest address remains in use.
     process.record().host = None;
     net.pass(LOOKUP);
+    let has_failed = process.record().failed_lookups > 0;
+    assert_eq!(has_failed, by == By::Name, "whether a lookup has failed");
     exchange(&mut net, 1);
     net.send(&[entry(1, 2, LONG)]);
     for _ in 0..world.choose(0..7) {
@@ -297,6 +355,9 @@ fn moves(world: &World) {
     moved.listen = address(22);
     net.restart(moved);
     while net.step() {}
+    if net.elsewhere.iter().any(|sent| sent.to == address(2)) {
+        world.reached(LEFT_BEHIND);
+    }
     resolve(22);
     match by {
         By::Log | By::Source => net.send(&[heartbeat(2, 1, 0)]),
@@ -323,10 +384,12 @@ fn replays(world: &World) {
         if let Some(id) = restarts.filter(|_| index == 2) {
             net.restart(config(id, true));
         }
+        let refused = net.refused_replays;
         for mut copy in net.history.clone() {
             copy.from = source.unwrap_or(copy.from);
             net.deliver(copy, false);
         }
+        assert!(net.refused_replays > refused, "no datagram was replayed");
         net.settle();
     }
     net.finish();
@@ -343,6 +406,12 @@ fn key_rotation(world: &World) {
     // A file that is missing or invalid changes nothing.
     net.process(1).record().key_file = Some("too short".into());
     net.pass(LOOKUP);
+    for id in [1, 2] {
+        assert!(
+            net.process(id).record().key_reads > 0,
+            "node {id} has not tried its key file"
+        );
+    }
     exchange(&mut net, 1);
     let mut withheld = None;
     for (keys, round) in [[KEY, NEW], [NEW, KEY], [NEW, ""]].into_iter().zip(1..) {
@@ -357,7 +426,10 @@ fn key_rotation(world: &World) {
             exchange(&mut net, 2 * round + id);
         }
     }
+    let unauthenticated = |net: &Network| net.process(2).udp.counters().unauthenticated;
+    assert_eq!(unauthenticated(&net), 0, "a valid key is refused");
     net.deliver(withheld.expect("it has the first key"), true);
+    assert_eq!(unauthenticated(&net), 1, "a removed key is still valid");
     net.finish();
 }
 

@@ -210,6 +210,7 @@ fn probe_port(world: &World) {
         process.udp.check_process(outside, check);
         assert!(checks.turn(outside));
         if is_lost && millis == 60 {
+            assert!(!process.record().probed.is_empty(), "no probe was lost");
             // The thread tries the port again without a question.
             process.record().port = Port::Open(Some(1));
             process.tick(Duration::from_secs(1));
@@ -264,6 +265,12 @@ fn late_refusals(world: &World) {
     process.record().round_trip = round_trip;
     process.record().port = Port::Silent;
     (0..unanswered).for_each(|_| ask(outside));
+    let has_open_probe = Arc::strong_count(&process.record().open_probes) > 1;
+    assert_eq!(
+        has_open_probe,
+        unanswered > 0,
+        "whether a probe is unanswered"
+    );
     process.record().port = Port::Closed;
     ask(outside);
     if goes_on {

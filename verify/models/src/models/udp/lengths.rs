@@ -6,10 +6,10 @@ use biglock::raft::{Body, Chunk, HeartbeatRound, SnapshotHead};
 use biglock::{Members, Message, NodeId, Time, Transport};
 use biglock_udp::codec::{self, MAX_DATAGRAM, SAFE_DATAGRAM};
 
-use super::network::{LONG, Network, bytes, entry};
+use super::network::{CONGESTED, LONG, Network, bytes, entry};
 use super::process::{CLUSTER, LONGEST, config, wide};
 use super::single::{Single, encode_message};
-use super::{CHECKED, PLAIN, SEQUENTIAL};
+use super::{CHECKED, EMPTY, PLAIN, SEQUENTIAL};
 use crate::harness::Model;
 use crate::world::{World, at, message};
 
@@ -17,6 +17,7 @@ pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "udp-lengths",
         property: "messages up to the longest arrive, in datagrams as long as the path permits",
+        goals: &[EMPTY, CONGESTED, SEVERAL_BATCHES],
         body: lengths,
         ..SEQUENTIAL
     },
@@ -34,6 +35,11 @@ pub(crate) const MODELS: &[Model] = &[
     },
 ];
 
+const SEVERAL_BATCHES: &str = "more fragments are in flight than fit into a batch";
+
+/// The most datagrams that Linux accepts in one GSO batch.
+const BATCH: usize = 64;
+
 fn lengths(world: &World) {
     world.explore();
     let has_key = world.choose([false, true]);
@@ -43,6 +49,7 @@ fn lengths(world: &World) {
         (&[500_000, 500_000, 500_000, 10], "wide"),
         (&[300_000], "loopback"),
         (&[100_000], "narrow"),
+        (&[500_000], "narrow"),
         (&[100_000], "narrow for a time"),
     ]);
     if path == "loopback" {
@@ -56,6 +63,7 @@ fn lengths(world: &World) {
     let limits = net.process(1).udp.long_messages().expect("it has them");
     assert_eq!(limits.max_command, LONGEST, "the longest command");
     net.bursts = true;
+    net.congest();
     if path.starts_with("narrow") {
         net.carries = 1500;
     }
@@ -69,7 +77,17 @@ fn lengths(world: &World) {
     net.send(&Vec::from_iter(
         messages.map(|(length, index)| entry(1, index, *length)),
     ));
+    while net.advance() {
+        if net.in_flight.len() > BATCH {
+            world.reached(SEVERAL_BATCHES);
+        }
+    }
     net.finish();
+    assert_eq!(
+        net.not_carried > 0,
+        path.starts_with("narrow"),
+        "whether the path has lost datagrams"
+    );
     let (length, datagrams) = (lengths.iter().sum::<usize>(), net.history.len());
     let least = if path == "narrow" { 1000 } else { 15_000 };
     assert!(

@@ -8,11 +8,12 @@ use std::time::Duration;
 use biglock::raft::{Body, HeartbeatRound};
 use biglock::{Entry, Message, Outside, Payload, Term, Time, Transport};
 use biglock_udp::UdpConfig;
-use biglock_udp::codec::{MAX_DATAGRAM, SAFE_DATAGRAM};
+use biglock_udp::codec::{self, MAX_DATAGRAM, Part, Request, SAFE_DATAGRAM};
 use biglock_udp::internals::{Lookup, ProcessChecks, Receiver, Sender};
 use bytes::Bytes;
 
-use super::process::{Datagram, Process, RECEIVE_BUFFER, address, config};
+use super::EMPTY;
+use super::process::{CLUSTER, Datagram, Process, RECEIVE_BUFFER, address, config};
 use crate::world::{World, at, message};
 
 /// More steps than any exchange takes.
@@ -26,6 +27,17 @@ pub(super) const LONG: usize = 1300;
 
 /// The host of the clients.
 pub(super) const CLIENT: u64 = 100;
+
+// Goals that show that a fault has taken effect.
+pub(super) const LOST: &str = "a fragment is lost";
+pub(super) const DUPLICATED: &str = "a fragment arrives twice in a row";
+pub(super) const REORDERED: &str = "a fragment is overtaken by the next datagram";
+pub(super) const DELAYED: &str = "a late fragment arrives after later datagrams";
+pub(super) const REPLAYED: &str = "a fragment arrives again after later datagrams";
+pub(super) const ALTERED: &str = "an altered fragment is refused";
+pub(super) const RESTARTED: &str = "a fragment reaches a restarted node";
+pub(super) const NOT_SENT: &str = "the socket refuses a fragment";
+pub(super) const CONGESTED: &str = "a fragment is sent on a congested socket";
 
 /// What happens to a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +53,37 @@ pub(super) enum Fault {
     Altered,
     /// Its receiver restarts before it arrives.
     Restart,
+    /// The socket returns an error; see [`Network::allow_failed_send`].
+    NotSent,
+}
+
+impl Fault {
+    fn goal(self) -> &'static str {
+        match self {
+            Fault::Lost => LOST,
+            Fault::Duplicated => DUPLICATED,
+            Fault::Reordered => REORDERED,
+            Fault::Late => DELAYED,
+            Fault::Replayed => REPLAYED,
+            Fault::Altered => ALTERED,
+            Fault::Restart => RESTARTED,
+            Fault::NotSent => NOT_SENT,
+        }
+    }
+
+    fn is_copy(self) -> bool {
+        matches!(self, Fault::Duplicated | Fault::Replayed)
+    }
+}
+
+/// A datagram that a fault holds back.
+struct Delayed {
+    datagram: Datagram,
+    fault: Fault,
+    /// The number of datagrams that are still transmitted before it.
+    others: usize,
+    /// Whether a later datagram has reached the same receiver.
+    is_overtaken: bool,
 }
 
 pub(super) const FAULTS: &[Fault] = {
@@ -64,8 +107,7 @@ pub(super) struct Network {
     world: World,
     pub(super) peers: Vec<Peer>,
     pub(super) in_flight: VecDeque<Datagram>,
-    /// Each with the number of datagrams that still overtake it.
-    delayed: Vec<(usize, Datagram)>,
+    delayed: Vec<Delayed>,
     /// The datagrams that a process has received, and those to other addresses.
     pub(super) history: Vec<Datagram>,
     pub(super) elsewhere: Vec<Datagram>,
@@ -76,6 +118,15 @@ pub(super) struct Network {
     pub(super) bursts: bool,
     /// Longer datagrams are lost.
     pub(super) carries: usize,
+    /// How many datagrams have exceeded `carries`, and how many replays were refused.
+    pub(super) not_carried: usize,
+    pub(super) refused_replays: usize,
+    /// The unfragmented messages whose own datagram was lost or delayed. The transport sends them
+    /// only once.
+    excused: Vec<Message>,
+    /// Whether a fault may have cost any unfragmented message: a restart empties the socket and
+    /// invalidates tickets, and no datagram leaves without a ticket.
+    excuses_all: bool,
     sent: Vec<Message>,
     /// The messages that must arrive.
     pub(super) owed: Vec<Message>,
@@ -122,6 +173,20 @@ fn is_long(message: &Message) -> bool {
     payload(message) > SAFE_DATAGRAM
 }
 
+/// The datagram without its authentication envelope. `None` if it only asks for or issues a ticket.
+fn content(datagram: &Datagram) -> Option<&[u8]> {
+    match &datagram.bytes[..] {
+        sealed @ [130, 0, ..] => Some(&sealed[34..sealed.len() - 32]),
+        [130, ..] => None,
+        plain => Some(plain),
+    }
+}
+
+fn is_fragment(datagram: &Datagram) -> bool {
+    let part = codec::decode_part(content(datagram).unwrap_or_default(), CLUSTER);
+    matches!(part, Ok(Some((.., Part::Piece(_)))))
+}
+
 impl Peer {
     pub(super) fn new(process: Process) -> Peer {
         let threads = process.udp.threads(&mut Outside::caller(), process.inbox());
@@ -162,6 +227,10 @@ impl Network {
             faults: Vec::new(),
             bursts: false,
             carries: MAX_DATAGRAM,
+            not_carried: 0,
+            refused_replays: 0,
+            excused: Vec::new(),
+            excuses_all: false,
             sent: Vec::new(),
             owed: Vec::new(),
             earlier: Vec::new(),
@@ -178,6 +247,29 @@ impl Network {
 
     pub(super) fn process(&self, id: u64) -> Process {
         self.peers[id as usize - 1].process.clone()
+    }
+
+    /// Congests all sockets. Each may drain, and later fill again, whenever its transport polls it.
+    /// Congestion loses nothing, so it excuses nothing.
+    pub(super) fn congest(&self) {
+        for peer in &self.peers {
+            let mut record = peer.process.record();
+            (record.is_congested, record.congestion_changes) = (true, 2);
+        }
+    }
+
+    /// Lets any one send of any one node fail.
+    pub(super) fn allow_failed_send(&self) {
+        self.world.choose(&self.peers).process.record().may_refuse = true;
+    }
+
+    /// Allows either one of these faults in the network, or a failed send.
+    pub(super) fn allow_one_fault(&mut self, faults: &'static [Fault]) {
+        if self.world.choose([true, false]) {
+            self.budget = (1, faults);
+        } else {
+            self.allow_failed_send();
+        }
     }
 
     /// Replaces the process of a node.
@@ -241,7 +333,15 @@ impl Network {
                 "the sender ends without a stop"
             );
         }
-        let process = &self.peers[at].process;
+        let process = self.peers[at].process.clone();
+        for datagram in process.record().refused.drain(..) {
+            self.record_fault(Fault::NotSent, &datagram);
+            self.record_effect(Fault::NotSent, &datagram);
+        }
+        let is_congested = process.record().is_congested;
+        if is_congested && process.record().sent.iter().any(is_fragment) {
+            self.world.reached(CONGESTED);
+        }
         for datagram in process.record().sent.drain(..) {
             let (length, limit) = (datagram.bytes.len(), process.config().max_datagram);
             assert!(
@@ -274,6 +374,9 @@ impl Network {
     /// Passes a datagram to its receiver, which must refuse it if it `is_invalid`. With keys, it
     /// must also refuse a copy, except that of a question for a ticket.
     pub(super) fn deliver(&mut self, datagram: Datagram, is_invalid: bool) {
+        for delayed in &mut self.delayed {
+            delayed.is_overtaken |= delayed.datagram.to == datagram.to;
+        }
         let Some(at) = self.receiver_of(&datagram) else {
             return self.elsewhere.push(datagram);
         };
@@ -308,6 +411,7 @@ impl Network {
             "{what} datagram is accepted (faults: {:?})",
             self.faults
         );
+        self.refused_replays += usize::from(is_replay);
     }
 
     /// Lets the receivers process what has arrived.
@@ -321,29 +425,78 @@ impl Network {
     }
 
     /// Delivers the next datagram, or lets it suffer each fault in turn.
-    fn transmit(&mut self, mut datagram: Datagram) {
-        let kinds = self.budget.1.iter().copied().filter(|_| self.budget.0 > 0);
+    fn transmit(&mut self, datagram: Datagram) {
+        let receiver = self.receiver_of(&datagram);
+        let is_possible = |fault: &Fault| {
+            let needs_node = matches!(fault, Fault::Altered | Fault::Restart);
+            self.budget.0 > 0 && (receiver.is_some() || !needs_node)
+        };
+        let kinds = self.budget.1.iter().copied().filter(is_possible);
         let Some(fault) = self.world.choose([None].into_iter().chain(kinds.map(Some))) else {
             return self.deliver(datagram, false);
         };
         self.budget.0 -= 1;
-        self.faults.push(fault);
-        self.world.note("receiver", "a datagram suffers a fault");
-        let receiver = self.receiver_of(&datagram);
+        self.record_fault(fault, &datagram);
         let config = receiver.map(|at| self.peers[at].process.config().clone());
         match (fault, config) {
-            (Fault::Reordered, _) => return self.delayed.push((1, datagram)),
-            (Fault::Late, _) => return self.delayed.push((LATE, datagram)),
-            (Fault::Duplicated, _) => self.deliver(datagram.clone(), false),
-            (Fault::Replayed, _) => self.delayed.push((LATE, datagram.clone())),
-            (Fault::Altered, Some(config)) => {
-                let at = config.keys.map_or(8, |_| datagram.bytes.len() / 2);
-                datagram.bytes[at] ^= 1;
+            (Fault::Lost, _) => {}
+            (Fault::Reordered, _) => return self.delay(datagram, fault, 1),
+            (Fault::Late, _) => return self.delay(datagram, fault, LATE),
+            (Fault::Duplicated, _) => (0..2).for_each(|_| self.deliver(datagram.clone(), false)),
+            (Fault::Replayed, _) => {
+                self.deliver(datagram.clone(), false);
+                return self.delay(datagram, fault, LATE);
             }
-            (Fault::Restart, Some(config)) => self.restart(config),
-            (Fault::Lost, _) | (_, None) => return,
+            (Fault::Altered, Some(config)) => {
+                let mut altered = datagram.clone();
+                altered.bytes[config.keys.map_or(8, |_| datagram.bytes.len() / 2)] ^= 1;
+                self.deliver(altered, true);
+            }
+            (Fault::Restart, Some(config)) => {
+                self.restart(config);
+                self.deliver(datagram.clone(), false);
+            }
+            _ => unreachable!("{fault:?} cannot happen to this datagram"),
         }
-        self.deliver(datagram, fault == Fault::Altered);
+        self.record_effect(fault, &datagram);
+    }
+
+    /// Records a fault, and the messages that need not arrive because of it.
+    fn record_fault(&mut self, fault: Fault, datagram: &Datagram) {
+        self.faults.push(fault);
+        self.world.note("receiver", "a datagram suffers a fault");
+        if fault.is_copy() {
+            return;
+        }
+        let content = content(datagram);
+        self.excuses_all |= fault == Fault::Restart || content.is_none();
+        let request = codec::decode_request(content.unwrap_or_default(), CLUSTER);
+        if let Ok(Request::Messages(messages)) = request {
+            self.excused.extend(messages.flatten());
+        }
+    }
+
+    /// Reaches the fault's goal if it has hit a fragment.
+    fn record_effect(&self, fault: Fault, datagram: &Datagram) {
+        if is_fragment(datagram) {
+            self.world.reached(fault.goal());
+        }
+    }
+
+    fn delay(&mut self, datagram: Datagram, fault: Fault, others: usize) {
+        self.delayed.push(Delayed {
+            datagram,
+            fault,
+            others,
+            is_overtaken: false,
+        });
+    }
+
+    fn release(&mut self, delayed: Delayed) {
+        if delayed.is_overtaken {
+            self.record_effect(delayed.fault, &delayed.datagram);
+        }
+        self.deliver(delayed.datagram, false);
     }
 
     /// Transmits one datagram. Returns false if none is in flight.
@@ -351,17 +504,16 @@ impl Network {
         let Some(datagram) = self.in_flight.pop_front() else {
             return false;
         };
-        self.delayed.iter_mut().for_each(|(others, _)| *others -= 1);
-        let due: Vec<_> = self
-            .delayed
-            .extract_if(.., |(others, _)| *others == 0)
-            .collect();
+        self.delayed.iter_mut().for_each(|late| late.others -= 1);
         let to = datagram.to;
         if datagram.bytes.len() <= self.carries {
             self.transmit(datagram);
+        } else {
+            self.not_carried += 1;
         }
-        due.into_iter()
-            .for_each(|(_, late)| self.deliver(late, false));
+        for late in Vec::from_iter(self.delayed.extract_if(.., |late| late.others == 0)) {
+            self.release(late);
+        }
         if !self.bursts || self.in_flight.front().is_none_or(|next| next.to != to) {
             self.receive();
         }
@@ -402,8 +554,7 @@ impl Network {
     pub(super) fn settle(&mut self) {
         while self.advance() {}
         let (faults, mut all) = (&self.faults, self.earlier.clone());
-        let is_copy = |fault: &&Fault| matches!(fault, Fault::Duplicated | Fault::Replayed);
-        let copies = faults.iter().filter(is_copy).count();
+        let copies = faults.iter().filter(|fault| fault.is_copy()).count();
         for Peer { process, .. } in &self.peers {
             let delivered = &process.record().delivered;
             for message in delivered {
@@ -425,7 +576,7 @@ impl Network {
         for message in self
             .owed
             .drain(..)
-            .filter(|owed| is_long(owed) || faults.len() == copies)
+            .filter(|owed| is_long(owed) || !self.excuses_all && !self.excused.contains(owed))
         {
             let Some(position) = all.iter().position(|other| *other == message) else {
                 panic!("a message never arrives: {message} (faults: {faults:?})");
@@ -444,8 +595,11 @@ impl Network {
     pub(super) fn finish(&mut self) {
         self.settle();
         self.budget.0 = 0;
-        for (_, late) in std::mem::take(&mut self.delayed) {
-            self.deliver(late, false);
+        for peer in &self.peers {
+            peer.process.record().may_refuse = false;
+        }
+        for late in std::mem::take(&mut self.delayed) {
+            self.release(late);
         }
         self.receive();
         self.settle();
@@ -453,6 +607,6 @@ impl Network {
             peer.process.tick(Duration::from_secs(5));
             assert_eq!(peer.receive(), 0, "an incomplete message keeps its memory");
         }
-        self.world.reached("all queues are empty");
+        self.world.reached(EMPTY);
     }
 }

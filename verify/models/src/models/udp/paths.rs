@@ -7,9 +7,9 @@ use std::time::Duration;
 use biglock::NodeId;
 use biglock_udp::codec::{self, Ack, Part, SAFE_DATAGRAM};
 
-use super::SEQUENTIAL;
 use super::network::{LONG, Network, entry};
 use super::process::{CLUSTER, Datagram, address};
+use super::{EMPTY, SEQUENTIAL};
 use crate::harness::Model;
 use crate::world::World;
 
@@ -17,6 +17,7 @@ pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "udp-distant-paths",
         property: "a long message arrives although a round trip takes seconds",
+        goals: &[EMPTY, ABANDONED],
         body: distant_paths,
         ..SEQUENTIAL
     },
@@ -27,6 +28,8 @@ pub(crate) const MODELS: &[Model] = &[
         ..SEQUENTIAL
     },
 ];
+
+const ABANDONED: &str = "a transfer is abandoned before the first reply";
 
 /// The first attempt may be given up before any answer arrives. A leader then repeats the message.
 fn distant_paths(world: &World) {
@@ -53,6 +56,9 @@ fn distant_paths(world: &World) {
         sender.udp.counters().sent == 1 && attempts <= 3,
         "a message is not confirmed in time: {attempts} attempts"
     );
+    if attempts > 1 {
+        world.reached(ABANDONED);
+    }
     net.finish();
 }
 
@@ -86,5 +92,13 @@ fn wrong_acks(world: &World) {
     let bytes = ack.encode(buffer, CLUSTER, NodeId(from), NodeId(1));
     let (from, to, bytes) = (address(2), address(1), bytes.expect("it fits").into());
     net.in_flight.push_back(Datagram { from, to, bytes });
+    assert!(net.step());
+    let counters = net.process(1).udp.counters();
+    assert_eq!(
+        counters.dropped(),
+        0,
+        "the ack does not get past the decoder"
+    );
+    assert_eq!(counters.sent, 0, "a wrong ack confirms a message");
     net.finish();
 }

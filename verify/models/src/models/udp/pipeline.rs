@@ -8,15 +8,15 @@ use biglock::Message;
 use biglock::raft::Body;
 use biglock_udp::UdpTransport;
 
-use super::SEQUENTIAL;
-use super::network::{Fault, LONG, Network, entry};
+use super::network::{CONGESTED, Fault, LONG, LOST, Network, REORDERED, RESTARTED, entry};
+use super::{EMPTY, SEQUENTIAL};
 use crate::harness::Model;
 use crate::world::World;
 
 pub(crate) const MODELS: &[Model] = &[Model {
     name: "udp-pipeline",
     property: "entries leave before earlier acks, and later ones show a loss, with any two faults",
-    goals: &["all queues are empty", REPEATED],
+    goals: &[EMPTY, REPEATED, LOST, REORDERED, RESTARTED, CONGESTED],
     body: pipeline,
     ..SEQUENTIAL
 }];
@@ -103,6 +103,7 @@ fn pipeline(world: &World) {
     world.explore();
     let mut net = distant_pair(world);
     let mut follower = Follower::new(&net);
+    net.congest();
     send_from(&mut net, 2);
     assert_eq!(net.in_flight.len(), 5, "entries wait for an earlier ack");
     net.budget = (2, &[Fault::Lost, Fault::Reordered, Fault::Restart]);

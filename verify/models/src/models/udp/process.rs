@@ -100,6 +100,15 @@ pub(super) struct Record {
     pub(super) refuses: bool,
     /// Whether half of the send buffer is in use.
     pub(super) is_congested: bool,
+    /// How often `is_congested` may still change. The search tries a change at every poll.
+    pub(super) congestion_changes: u8,
+    /// Whether one send may still fail. The search tries that at every send.
+    pub(super) may_refuse: bool,
+    /// The datagrams whose send has failed.
+    pub(super) refused: Vec<Datagram>,
+    /// How many DNS lookups have failed, and how often the key file was read.
+    pub(super) failed_lookups: usize,
+    pub(super) key_reads: usize,
     /// Whether the messages of the node go to the transport.
     pub(super) replies: bool,
     pub(super) has_stopped: bool,
@@ -192,14 +201,23 @@ impl Process {
         run.forget();
     }
 
-    /// The time until the sender wakes, and whether the queues are empty.
+    /// The time until the sender wakes, and whether the queues are empty. No thread of the
+    /// transport may be in the middle of a turn.
     pub(super) fn due(&self) -> (Duration, bool) {
-        self.udp
-            .monitor()
-            .enter(&mut Outside::claim("time"), "read the timer", |state| {
-                let alarm = state.alarm(WaiterKind::Sender).unwrap_or(Time::NEVER);
-                (alarm.since(state.now()), state.is_idle())
-            })
+        let (monitor, outside) = (self.udp.monitor(), &mut Outside::claim("time"));
+        let (wait, is_idle, is_sending) = monitor.enter(outside, "read the timer", |state| {
+            let alarm = state.alarm(WaiterKind::Sender).unwrap_or(Time::NEVER);
+            (
+                alarm.since(state.now()),
+                state.is_idle(),
+                state.is_sending(),
+            )
+        });
+        assert!(
+            !is_sending,
+            "no large message can be sent: `sending` is set, but no thread holds packets"
+        );
+        (wait, is_idle)
     }
 
     /// Moves the clock of the transport.
@@ -269,13 +287,16 @@ impl Datagrams for Fake {
             let mut is_woken = self.is_woken.lock();
             *is_woken = true;
             self.woken.notify_all();
-        } else if record.refuses {
-            return Err(io::ErrorKind::NetworkUnreachable.into());
         } else {
             let (from, bytes) = (
                 (own.unwrap_or(local.ip()), local.port()).into(),
                 bytes.into(),
             );
+            if record.refuses || record.may_refuse && self.world.choose([false, true]) {
+                record.may_refuse = false;
+                record.refused.push(Datagram { from, to, bytes });
+                return Err(io::ErrorKind::NetworkUnreachable.into());
+            }
             record.sent.push(Datagram { from, to, bytes });
         }
         Ok(())
@@ -310,7 +331,12 @@ impl Datagrams for Fake {
     }
 
     fn is_congested(&self) -> bool {
-        self.call("polls the socket").is_congested
+        let mut record = self.call("polls the socket");
+        if record.congestion_changes > 0 && self.world.choose([false, true]) {
+            record.congestion_changes -= 1;
+            record.is_congested = !record.is_congested;
+        }
+        record.is_congested
     }
 }
 
@@ -323,14 +349,14 @@ impl System for Fake {
 
     fn resolve(&self, _: &NodeAddress) -> io::Result<Vec<SocketAddr>> {
         assert_unlocked("resolves a host name");
-        self.record()
-            .host
-            .clone()
-            .ok_or(io::ErrorKind::NotFound.into())
+        let mut record = self.record();
+        record.failed_lookups += usize::from(record.host.is_none());
+        record.host.clone().ok_or(io::ErrorKind::NotFound.into())
     }
 
     fn read(&self, _: &Path) -> io::Result<Vec<u8>> {
         assert_unlocked("reads the key file");
+        self.record().key_reads += 1;
         let text = self.record().key_file.clone();
         text.map(Vec::from).ok_or(io::ErrorKind::NotFound.into())
     }

@@ -15,14 +15,16 @@ mod system;
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock_udp::ClientConfig;
+use biglock_udp::{Client, ClientConfig};
 
 use self::caller::{CALL_TIMEOUT, Caller, EXPIRES, IN_DOUBT, PATIENCE, SUCCEEDS, TWO_SENDERS};
 use self::faults::Fault::{self, *};
 use self::faults::SERVICES;
+use self::machine::ASKS_FOR_MEDIUM;
 use self::machine::Owner::{Anonymous, Other};
 use self::machine::State::{Killed, Silent};
 use self::site::{LATENCY, Site};
+use self::system::{NOT_SENT, STALE_ACK, STALE_FRAGMENT, STALE_REPLY, STALE_TRANSFER};
 use super::network::LONG;
 use super::process::{CLUSTER, address, config, wide};
 use super::{CHECKED, HOST, PLAIN};
@@ -39,7 +41,7 @@ pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "real-client-one-node",
         property: "with two faults, a command runs at most once, and its call has a true result",
-        goals: &[CHECKED, SUCCEEDS, IN_DOUBT, EXPIRES],
+        goals: &[CHECKED, SUCCEEDS, IN_DOUBT, EXPIRES, NOT_SENT],
         body: one_node,
         ..REAL_CLIENT
     },
@@ -67,6 +69,20 @@ pub(crate) const MODELS: &[Model] = &[
         property: "a long answer is right and is sent about once, even if two nodes begin it",
         goals: &[CHECKED, SUCCEEDS, TWO_SENDERS],
         body: long_answers,
+        ..REAL_CLIENT
+    },
+    Model {
+        name: "real-client-same-port",
+        property: "a client gets its own replies, whatever an earlier client on its port has left",
+        goals: &[
+            CHECKED,
+            SUCCEEDS,
+            STALE_REPLY,
+            STALE_FRAGMENT,
+            STALE_TRANSFER,
+            STALE_ACK,
+        ],
+        body: same_port,
         ..REAL_CLIENT
     },
     Model {
@@ -135,7 +151,10 @@ fn one_node(world: &World) {
     let caller = Caller::new(Site::new(world, &[config(1, false)]), listing(&[1]));
     write_and_read(
         caller,
-        &[OF_A_DATAGRAM, world.choose([OF_A_DATAGRAM, LASTING])],
+        &[
+            OF_A_DATAGRAM,
+            world.choose([OF_A_DATAGRAM, LASTING, &[SendsFail]]),
+        ],
     );
 }
 
@@ -185,6 +204,45 @@ fn long_answers(world: &World) {
     caller.read_long();
     caller.allow(&[]);
     caller.read_long();
+    caller.finish();
+}
+
+/// A client is killed after any round trip of its call. The next client gets its port and makes the
+/// same kind of call, so their requests have the same numbers.
+fn same_port(world: &World) {
+    const STALE: &[Fault] = &[
+        StaleReplies { is_reversed: false },
+        StaleReplies { is_reversed: true },
+    ];
+    // A node with large datagrams sends each of these fragmented replies as a single fragment.
+    let (is_read, length, is_wide, round_trips) = world.choose([
+        (true, 1, false, 1),
+        (true, ASKS_FOR_MEDIUM, false, 2),
+        (true, ASKS_FOR_MEDIUM, true, 3),
+        (false, 1, false, 2),
+        (false, LONG / 3, false, 3),
+        (false, LONG, true, 5),
+    ]);
+    let has_key = world.choose([false, true]);
+    let (node, mut client) = (config(1, has_key), listing(&[1]));
+    client.keys = node.keys.clone();
+    let site = Site::new(world, &[if is_wide { wide(node) } else { node }]);
+    let mut caller = Caller::new(site, client.clone());
+    // The last choice lets the call finish. A ticket takes one more round trip.
+    let round_trips = round_trips + u32::from(has_key);
+    let completed = world.choose(0..=round_trips);
+    let lifetime = LATENCY * (2 * completed + 1);
+    let call = if is_read { Client::read } else { Client::call };
+    caller.run_earlier_client(client, lifetime, length, call);
+    // The node is still serving an unfinished call. A finished call can only leave duplicates.
+    if completed == round_trips {
+        caller.allow(&[STALE]);
+    }
+    if is_read {
+        caller.ask(length);
+    } else {
+        caller.write(length);
+    }
     caller.finish();
 }
 

@@ -17,6 +17,7 @@ pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "udp-fragment-orders",
         property: "acks, memory and deliveries match the fragments that arrived, in every order",
+        goals: &[CHECKED, LATE, REPLACED, DUPLICATE],
         body: orders,
         ..PLAIN
     },
@@ -27,6 +28,10 @@ pub(crate) const MODELS: &[Model] = &[
         ..PLAIN
     },
 ];
+
+const LATE: &str = "a fragment arrives after the next transfer has begun";
+const REPLACED: &str = "an incomplete transfer is replaced";
+const DUPLICATE: &str = "a fragment arrives twice";
 
 const MEMORY: usize = 64 << 20;
 const SOURCES: u16 = 1024;
@@ -48,10 +53,16 @@ fn orders(world: &World) {
         let ack = node.fragment(source, fragment(transfer, &content, 256, index));
         if (transfer, current) == (TRANSFERS[0], TRANSFERS[1]) {
             assert_eq!(ack, None, "a late fragment replaces a later transfer");
+            world.reached(LATE);
             continue;
         }
         if std::mem::replace(&mut current, transfer) != transfer {
+            if (1..3).contains(&arrived.len()) {
+                world.reached(REPLACED);
+            }
             arrived.clear();
+        } else if arrived.contains(&index) {
+            world.reached(DUPLICATE);
         }
         complete += usize::from(arrived.insert(index) && arrived.len() == 3);
         let next = (0..3).find(|at| !arrived.contains(at)).unwrap_or(3);

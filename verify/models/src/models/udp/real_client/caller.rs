@@ -9,7 +9,7 @@ use biglock_udp::{Client, ClientConfig, ClientError};
 use bytes::Bytes;
 
 use super::faults::Fault;
-use super::machine::{ASKS_FOR_LONG, Owner, PADDING, State};
+use super::machine::{ASKS_FOR_LONG, Owner, PADDING, State, padding};
 use super::site::{LATENCY, Site};
 use super::system::{FakeSystem, Usage};
 use crate::models::udp::CHECKED;
@@ -44,25 +44,51 @@ pub(super) struct Caller {
     settled: Option<Time>,
 }
 
+/// All clients have the same address and port.
+fn new_client(system: &FakeSystem, config: ClientConfig, seed: u64) -> Client {
+    let surroundings = ClientSystem {
+        socket: Box::new(system.clone()),
+        local: address(CLIENT),
+        lookups: Box::new(system.clone()),
+        clock: system.state().site.clock.clone(),
+        seed,
+    };
+    Client::over(config, surroundings)
+}
+
 impl Caller {
     pub(super) fn new(site: Site, mut config: ClientConfig) -> Caller {
         (config.timeout, config.patience) = (CALL_TIMEOUT, PATIENCE);
-        let (clock, system) = (site.clock.clone(), FakeSystem::new(site));
-        let surroundings = ClientSystem {
-            socket: Box::new(system.clone()),
-            local: address(CLIENT),
-            lookups: Box::new(system.clone()),
-            clock,
-            seed: 1,
-        };
+        let system = FakeSystem::new(site);
         Caller {
-            client: Client::over(config, surroundings),
+            client: new_client(&system, config, 1),
             system,
             number: 0,
             done: Vec::new(),
             denied: Vec::new(),
             settled: None,
         }
+    }
+
+    /// Lets another client make a call from the same port, and kills it after `lifetime`.
+    pub(super) fn run_earlier_client(
+        &mut self,
+        mut config: ClientConfig,
+        lifetime: Duration,
+        length: usize,
+        call: fn(&mut Client, Bytes) -> Result<Bytes, ClientError>,
+    ) {
+        self.number += 1;
+        // The timeout only returns control. The socket discards whatever the client sends then.
+        (config.timeout, config.patience) = (lifetime, PATIENCE);
+        let end = self.now() + lifetime;
+        self.system.state().site.killed_at = Some(end);
+        let mut client = new_client(&self.system, config, 2);
+        let _ = call(&mut client, vec![self.number; length].into());
+        drop(client);
+        let site = &mut self.system.state().site;
+        site.killed_at = None;
+        site.arrived.clear();
     }
 
     /// From now on, one fault of each of these lists may happen.
@@ -126,13 +152,13 @@ impl Caller {
     }
 
     /// Reads with a question of this length.
-    fn ask(&mut self, length: usize) {
+    pub(super) fn ask(&mut self, length: usize) {
         let reply = match self.call(length, Client::read).1 {
             Ok(reply) => reply,
             Err(error) => return self.check(!error.may_have_run(), "a read is in doubt"),
         };
         self.check(reply[0] == self.number, "a call gets another's reply");
-        let is_whole = length != ASKS_FOR_LONG || reply.ends_with(&[0; PADDING]);
+        let is_whole = reply.ends_with(&vec![0; padding(length)]);
         self.check(is_whole, "a long answer is damaged");
         let owner = [Owner::Own, Owner::Restored]
             .into_iter()

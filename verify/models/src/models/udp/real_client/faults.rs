@@ -34,7 +34,12 @@ pub(super) enum Fault {
     Replayed,
     /// It arrives when the next call has ended.
     Held,
-    /// These three last for longer than a call.
+    /// Before it, everything that was sent to an earlier client on the same port arrives again.
+    StaleReplies {
+        is_reversed: bool,
+    },
+    /// These four last for longer than a call.
+    SendsFail,
     RequestsLost,
     RepliesLost,
     PortsClosed,
@@ -59,6 +64,15 @@ pub(super) enum Fault {
 impl Fault {
     /// Lets it happen. Returns for how long it may keep a correct client from an answer.
     pub(super) fn strike(self, site: &mut Site, datagram: Datagram) -> Duration {
+        if let Fault::StaleReplies { is_reversed } = self {
+            let mut stale = site.for_earlier_client.clone();
+            if is_reversed {
+                stale.reverse();
+            }
+            for datagram in stale {
+                site.schedule(LATENCY, Event::Arrival(datagram));
+            }
+        }
         let delays: &[Duration] = match self {
             Fault::Lost | Fault::Held | Fault::SessionEnds | Fault::LeaderStops(_) => &[],
             Fault::Late => &[LATE],
@@ -84,8 +98,9 @@ impl Fault {
             outage
         };
         match self {
-            Fault::Lost | Fault::Replayed | Fault::Held => REPLAY,
+            Fault::Lost | Fault::Replayed | Fault::Held | Fault::StaleReplies { .. } => REPLAY,
             Fault::Late => LATE,
+            Fault::SendsFail => begin(&mut site.outages.sends),
             Fault::RequestsLost => begin(&mut site.outages.requests),
             Fault::RepliesLost => begin(&mut site.outages.replies),
             Fault::PortsClosed => begin(&mut site.outages.ports),

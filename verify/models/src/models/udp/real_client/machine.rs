@@ -12,7 +12,7 @@ use biglock::{
 use biglock_udp::UdpConfig;
 use biglock_udp::internals::Lookup;
 
-use crate::models::udp::network::Peer;
+use crate::models::udp::network::{LONG, Peer};
 use crate::models::udp::process::{Datagram, Process};
 use crate::world::{HEARTBEAT, Loops, TIMEOUT, World};
 
@@ -22,6 +22,18 @@ const MAX_TURNS: usize = 200;
 /// A question of this length gets an answer with so many zeros at its end.
 pub(super) const ASKS_FOR_LONG: usize = 2;
 pub(super) const PADDING: usize = 24_000;
+
+/// A question of this length gets an answer that just exceeds a datagram of the default size.
+pub(super) const ASKS_FOR_MEDIUM: usize = 3;
+
+/// The number of zeros at the end of the answer to a question of this length.
+pub(super) fn padding(question: usize) -> usize {
+    match question {
+        ASKS_FOR_LONG => PADDING,
+        ASKS_FOR_MEDIUM => LONG,
+        _ => 0,
+    }
+}
 
 /// The cluster of a node. All have the same cluster number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +78,7 @@ impl Machine {
         process.record().replies = true;
         let state = process.clone();
         let reader = move |question: &[u8]| {
-            let padding = vec![0; PADDING * usize::from(question.len() == ASKS_FOR_LONG)];
+            let padding = vec![0; padding(question.len())];
             [&question[..1], &[owner as u8], &log(&state), &padding]
                 .concat()
                 .into()

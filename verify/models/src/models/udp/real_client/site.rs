@@ -29,6 +29,8 @@ pub(super) enum Event {
 #[derive(Default)]
 pub(super) struct Outages {
     pub(super) requests: Time,
+    /// Its socket returns an error for every datagram.
+    pub(super) sends: Time,
     pub(super) replies: Time,
     /// The ports of its own cluster and of the service are closed.
     pub(super) ports: Time,
@@ -44,6 +46,10 @@ pub(super) struct Site {
     /// The datagrams that arrive when this many calls have ended.
     pub(super) held: Vec<(u8, Datagram)>,
     pub(super) ended_calls: u8,
+    /// When the client's process is killed, if another client is going to get its port.
+    pub(super) killed_at: Option<Time>,
+    /// Everything that the nodes have sent to that earlier client.
+    pub(super) for_earlier_client: Vec<Datagram>,
     /// An address that leads to the leader, and to which every name resolves. With it, a firewall
     /// hides the members from the client.
     pub(super) service: Option<SocketAddr>,
@@ -78,6 +84,8 @@ impl Site {
             events: VecDeque::new(),
             held: Vec::new(),
             ended_calls: 0,
+            killed_at: None,
+            for_earlier_client: Vec::new(),
             service: None,
             lookup_time: LATENCY,
             outages: Outages::default(),
@@ -199,6 +207,9 @@ impl Site {
             {
                 *self.fragment_bytes.entry(datagram.from).or_default() += it.bytes.len();
             }
+            if self.killed_at.is_some() {
+                self.for_earlier_client.push(datagram.clone());
+            }
             self.transmit(datagram);
         } else if self.isolated_until <= self.now()
             && self
@@ -232,11 +243,12 @@ impl Site {
     pub(super) fn transmit(&mut self, datagram: Datagram) {
         let Outages {
             requests,
+            sends,
             replies,
             ports,
         } = self.outages;
         let mut options = vec![None];
-        if requests.max(replies).max(ports) <= self.now() {
+        if requests.max(sends).max(replies).max(ports) <= self.now() {
             for (list, faults) in self.budget.iter().enumerate() {
                 if !self.budget[..list].contains(faults) {
                     options.extend(faults.iter().map(|fault| Some((list, *fault))));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use biglock::{SessionRequest, Time};
 use biglock_udp::NodeAddress;
-use biglock_udp::codec::{self, AnyAsk, SAFE_DATAGRAM};
+use biglock_udp::codec::{self, AnyAsk, Part, SAFE_DATAGRAM};
 use biglock_udp::internals::{ClientDatagrams, Datagrams, HostLookups, Received};
 
 use super::site::Site;
@@ -17,6 +17,12 @@ use crate::models::udp::process::{CLUSTER, Datagram, RECEIVE_BUFFER, address};
 
 /// More system calls than any call of a client makes.
 const MAX_SYSTEM_CALLS: u32 = 1000;
+
+pub(super) const NOT_SENT: &str = "a send of the client fails";
+pub(super) const STALE_REPLY: &str = "a client reads an earlier client's small reply";
+pub(super) const STALE_FRAGMENT: &str = "a client reads part of an earlier client's reply";
+pub(super) const STALE_TRANSFER: &str = "a client reads an earlier client's reply of one fragment";
+pub(super) const STALE_ACK: &str = "a client reads an ack for an earlier client";
 
 /// What the client has used during its latest call.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,6 +68,19 @@ impl FakeSystem {
     }
 }
 
+/// The goal that a client reaches by reading this datagram, which was sent to an earlier client.
+fn goal_of_stale(datagram: &[u8]) -> Option<&'static str> {
+    if codec::decode_client_reply(datagram, CLUSTER).is_ok() {
+        return Some(STALE_REPLY);
+    }
+    match codec::decode_part(datagram, CLUSTER).ok()??.2 {
+        Part::Piece(it) if it.bytes.len() == it.total as usize => Some(STALE_TRANSFER),
+        Part::Piece(_) => Some(STALE_FRAGMENT),
+        Part::Receipt(_) => Some(STALE_ACK),
+        _ => None,
+    }
+}
+
 impl Datagrams for FakeSystem {
     fn send(&self, bytes: &[u8], to: SocketAddr, _: Option<IpAddr>) -> io::Result<()> {
         // A client also sends when a failed check drops it.
@@ -70,6 +89,14 @@ impl Datagrams for FakeSystem {
         }
         assert!(bytes.len() <= SAFE_DATAGRAM, "a datagram is too long");
         let mut state = self.call();
+        let now = state.site.now();
+        if state.site.killed_at.is_some_and(|end| end <= now) {
+            return Ok(());
+        }
+        if now < state.site.outages.sends {
+            state.site.world.reached(NOT_SENT);
+            return Err(io::ErrorKind::NetworkUnreachable.into());
+        }
         state.usage.datagrams += 1;
         if let Ok(Some(request)) = codec::decode_client_request(bytes, CLUSTER)
             && let AnyAsk::Session(SessionRequest::Call { session, .. }) = request.ask
@@ -86,7 +113,14 @@ impl Datagrams for FakeSystem {
     }
 
     fn receive_now(&self, buffer: &mut [u8]) -> Option<Received> {
-        let Datagram { from, bytes, .. } = self.call().site.arrived.pop_front()?;
+        let site = &mut self.call().site;
+        let Datagram { from, bytes, .. } = site.arrived.pop_front()?;
+        if site.killed_at.is_none()
+            && site.for_earlier_client.iter().any(|it| it.bytes == bytes)
+            && let Some(goal) = goal_of_stale(&bytes)
+        {
+            site.world.reached(goal);
+        }
         buffer[..bytes.len()].copy_from_slice(&bytes);
         Some((bytes.len(), from, None))
     }
