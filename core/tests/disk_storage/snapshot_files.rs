@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
+use biglock::raft::{Identity, StorageId, Stored};
 use biglock::{Clock, Config, DiskStorage, LocalNetwork, StartError, Storage, WithSnapshotFiles};
 use biglock_doubles::manual_time::tick;
 use biglock_doubles::watchdog::start_node;
@@ -71,6 +72,9 @@ fn a_folder_that_does_not_fit_is_refused_and_keeps_its_files() {
     run(with_files(&log, &own), "a").unwrap();
     assert!(refusal(&log, &empty).contains("it is missing"));
     assert!(refusal(&SharedStorage::default(), &own).contains("the storage is new"));
+    let (folder, registry) = (StorageId(7), None);
+    let new = Stored::default().with_identity(Some(Identity { folder, registry }));
+    assert!(refusal(&SharedStorage::new(new), &own).contains("the storage is new"));
     drop(DiskStorage::open(&disk, 1).unwrap());
     assert!(refusal(&log, &disk).contains("the directory of a `DiskStorage`"));
     let open = with_files(&log, &own);

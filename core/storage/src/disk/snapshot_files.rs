@@ -118,7 +118,8 @@ impl<S: Storage> WithSnapshotFiles<S> {
 impl<S: Storage> Storage for WithSnapshotFiles<S> {
     fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
         let mut stored = self.storage.load(outside)?;
-        if stored == Stored::default() {
+        // A storage gets its identity when it is created, so an identity is no sign of use.
+        if stored == Stored::default().with_identity(stored.identity.clone()) {
             self.check_unused()?;
         }
         let (files, latest) = (Snapshots::new(&self.shared), stored.log.before());
