@@ -5,14 +5,15 @@ use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex};
 
 use biglock::node::Responder;
-use biglock::raft::{Body, Chunk, PartialSnapshot, Sessions};
+use biglock::raft::{AppendResult, Body, Chunk, Conflict, PartialSnapshot, Sessions};
 use biglock::{
-    Applied, Batch, Bytes, Config, Members, NodeId, Outside, Position, RestoreError, SnapshotData,
-    SnapshotHead, SnapshotStore, StateMachine, Storage, StorageError, Stored, Time, codec,
+    Applied, Batch, Bytes, Change, Config, Members, NodeId, Outside, Position, RestoreError,
+    SnapshotData, SnapshotHead, SnapshotStore, StateMachine, Storage, StorageError, Stored, Time,
+    codec,
 };
-use biglock_doubles::cluster::{append, last};
+use biglock_doubles::cluster::{append, appended, as_append, last};
 use biglock_doubles::gate::{Gate, gate};
-use biglock_doubles::manual_time::settle;
+use biglock_doubles::manual_time::{settle, tick};
 use biglock_doubles::{HookedStorage, SharedStorage};
 
 use crate::scripted::Scripted;
@@ -20,8 +21,8 @@ use crate::scripted::Scripted;
 /// The terms of the entries that all snapshots cover.
 const COVERED: &[u64] = &[1, 1];
 
-/// A state whose snapshots consist of any amount of padding. Its own have 50 bytes.
-struct Padding;
+/// A state whose snapshots consist of any amount of padding. Its own have this many bytes.
+struct Padding(usize);
 
 impl StateMachine for Padding {
     fn apply(&mut self, _: Applied, _: &[u8]) -> Bytes {
@@ -29,7 +30,7 @@ impl StateMachine for Padding {
     }
 
     fn snapshot(&mut self) -> Bytes {
-        vec![0; 50].into()
+        vec![0; self.0].into()
     }
 
     fn restore(&mut self, _: &[u8]) -> Result<(), RestoreError> {
@@ -46,6 +47,7 @@ struct Files {
     received: Vec<u8>,
     partial: Option<PartialSnapshot>,
     saves: usize,
+    fails_next_open: bool,
 }
 
 impl Files {
@@ -86,6 +88,9 @@ impl SnapshotStore for Store {
     }
 
     fn open(&self, _: Position) -> Result<Box<dyn SnapshotData>, StorageError> {
+        if std::mem::take(&mut self.files.lock().unwrap().fails_next_open) {
+            return Err(StorageError::new("too many open files"));
+        }
         Ok(Box::new(io::Cursor::new(self.files().complete.unwrap())))
     }
 
@@ -131,7 +136,7 @@ fn follower(log: impl Storage + 'static, store: &Arc<Store>) -> Scripted {
     Scripted::start(
         Config::new(1, 1..=3),
         WithStore(log, store.clone()),
-        Padding,
+        Padding(50),
     )
 }
 
@@ -246,5 +251,59 @@ fn a_restart_resumes_a_transfer_only_if_no_save_has_begun() {
         restarted.deliver(1, second);
         let has_resumed = restarted.node.status().last_snapshot == last(COVERED);
         assert_eq!((has_saved, has_resumed), (!log_hangs, log_hangs));
+    }
+}
+
+/// Adds node 2 as an empty learner, and returns the length of the first snapshot that it completes.
+fn length_sent_to_learner(leader: &Scripted) -> u64 {
+    let (id, address) = (NodeId(2), String::new());
+    let change = Change::AddLearner { id, address };
+    leader.node.change_members(&change).unwrap();
+    let mut length = None;
+    for _ in 0..100 {
+        tick(&leader.node, 100);
+        for message in leader.take_sent() {
+            if let Some(((prev @ 1.., _), ..)) = as_append(&message) {
+                let (term, first) = (None, 1);
+                let conflict = Conflict { prev, term, first };
+                leader.deliver(1, appended(AppendResult::Conflict(conflict)));
+            } else if let Body::InstallSnapshot { chunk, beat } = message.body
+                && !chunk.bytes.is_empty()
+            {
+                length = chunk.head.map(|head| head.length).or(length);
+                let (last, received) = (chunk.last, chunk.offset + chunk.bytes.len() as u64);
+                if Some(received) == length {
+                    return received;
+                }
+                leader.deliver(
+                    1,
+                    Body::SnapshotReply {
+                        last,
+                        received,
+                        beat,
+                    },
+                );
+            }
+        }
+    }
+    panic!("the learner gets no snapshot");
+}
+
+#[test]
+fn a_leader_sends_a_whole_snapshot_after_a_failed_length_check() {
+    for (own, kept) in [(50, 20), (50, 200), (100_000, 101_000)] {
+        let files = Files {
+            keeps_first: true,
+            complete: Some(vec![0; kept]),
+            fails_next_open: true,
+            ..Files::default()
+        };
+        let storage = WithStore(SharedStorage::default(), Store::new(files, gate().1));
+        let mut config = Config::new(1, [1]);
+        config.trailing_entries = 0;
+        let leader = Scripted::start(config, storage, Padding(own));
+        tick(&leader.node, 900);
+        leader.node.snapshot().unwrap();
+        assert_eq!(length_sent_to_learner(&leader), kept as u64);
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::io::SeekFrom;
+use std::io::{self, Read, SeekFrom};
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -62,6 +62,7 @@ impl NodeThreads {
         if !due.to_send.is_empty() {
             self.send_chunks(outside, store, open, due.to_send);
         }
+        open.lengths.retain(|last, _| due.sending.contains(last));
         for wanted in due.to_read {
             self.send_entries_from_disk(outside, &wanted);
         }
@@ -88,6 +89,7 @@ impl NodeThreads {
     ) {
         let guard = StopOnPanic::of(self, outside);
         let (count, mut messages, mut unreadable) = (chunks.len(), Vec::new(), BTreeMap::new());
+        chunks.iter().for_each(|chunk| open.note_length(chunk));
         for chunk in chunks {
             if let Entry::Vacant(failure) = unreadable.entry(chunk.last) {
                 match open.fill_message(store, chunk) {
@@ -168,6 +170,8 @@ impl NodeThreads {
 pub struct OpenSnapshots {
     /// The snapshots being sent. An open file stays readable even if a newer snapshot replaces it.
     files: BTreeMap<Position, Box<dyn SnapshotData>>,
+    /// The lengths that the first chunks of these snapshots have announced.
+    lengths: BTreeMap<Position, u64>,
     /// When the transfer thread last checked that the storage's files still exist.
     checked: Time,
 }
@@ -193,6 +197,14 @@ impl OpenSnapshots {
         Ok(message)
     }
 
+    fn note_length(&mut self, chunk: &OutgoingChunk) {
+        if let Body::InstallSnapshot { chunk, .. } = chunk.message.body.inner()
+            && let Some(head) = &chunk.head
+        {
+            self.lengths.insert(head.last, head.length);
+        }
+    }
+
     /// Reads the data of a chunk. Opens its snapshot if necessary.
     fn read(
         &mut self,
@@ -207,6 +219,16 @@ impl OpenSnapshots {
         data.seek(SeekFrom::Start(chunk.offset))
             .and_then(|_| data.read_exact(&mut bytes))
             .map_err(|error| StorageError::of_read(&error))?;
+        // The announced length can be too small if `stored_length` could not read the snapshot.
+        // Withhold the last chunk then, or the follower would install a truncated snapshot.
+        let end = chunk.offset + chunk.length as u64;
+        if chunk.length > 0 && self.lengths.get(&chunk.last) == Some(&end) {
+            let surplus = io::copy(&mut data.take(1), &mut io::sink());
+            if surplus.map_err(|error| StorageError::of_read(&error))? > 0 {
+                let what = format!("the snapshot is longer than its recorded {end} bytes");
+                return Err(StorageError::new(what));
+            }
+        }
         Ok(bytes.into())
     }
 }

@@ -85,7 +85,8 @@ impl fmt::Debug for FrozenSnapshot {
 /// The length of the snapshot at `last`, just after `written` bytes were stored for it. The two
 /// differ if the store has kept an earlier snapshot of that position.
 ///
-/// A read error is left to the snapshot's next reader, which knows how to handle it.
+/// Returns `written` after a read error, because a later snapshot may have replaced this one. If
+/// that length is wrong, the transfer thread notices before it sends the last chunk.
 pub(crate) fn stored_length(store: &dyn SnapshotStore, last: Position, written: u64) -> u64 {
     let Ok(mut data) = store.open(last) else {
         return written;
