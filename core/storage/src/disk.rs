@@ -18,7 +18,7 @@
 //! before a record refers to it. The log is append-only, and a segment can be deleted once a
 //! snapshot covers its entries.
 //!
-//! Read [`storage`] for the write path, and [`opening`] for startup. The storage has [one
+//! Read [`storage`] for the write path, and [`opening`] for startup. The storage has [one main
 //! lock](shared) and [one background thread](background).
 //!
 //! # After a crash
@@ -50,6 +50,7 @@ mod held_files;
 pub(crate) mod identity;
 pub(crate) mod log;
 mod opening;
+mod renames;
 pub(crate) mod salvage;
 pub(crate) mod shared;
 pub(crate) mod sizes;

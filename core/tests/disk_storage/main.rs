@@ -6,6 +6,7 @@ mod contents;
 mod contract;
 mod damage;
 mod dense_indexes;
+mod directory_fsync;
 mod former_members;
 mod identity;
 mod lagging_registry;

@@ -58,6 +58,12 @@ pub trait Folder: Send + Sync + fmt::Debug {
     /// file does not do that.
     fn sync(&self) -> io::Result<()>;
 
+    /// False if [`sync`](Folder::sync) never fails, as on Windows, where it does nothing. Threads
+    /// then need not wait for each other's directory fsyncs.
+    fn sync_can_fail(&self) -> bool {
+        true
+    }
+
     /// Returns a random number, for use as a storage ID or a checksum salt.
     fn random(&self) -> io::Result<u64>;
 
@@ -179,6 +185,10 @@ impl Folder for RealFolder {
 
     fn sync(&self) -> io::Result<()> {
         sync(&self.path)
+    }
+
+    fn sync_can_fail(&self) -> bool {
+        !cfg!(windows)
     }
 
     fn random(&self) -> io::Result<u64> {

@@ -21,6 +21,7 @@ use biglock_raft::{Identity, NodeId, StorageId};
 use super::error::{REPLACE, refused, unreadable, unwritable};
 use super::files::Folder;
 use super::log::record::checksum_of;
+use super::shared::Shared;
 use crate::StorageError;
 use crate::error::means_no_room;
 
@@ -33,10 +34,11 @@ const MAGIC: &[u8; 16] = b"biglock-identity";
 const VERSION: u8 = 1;
 
 /// Reads the identity, and makes it durable. Creates one if the folder has none.
-pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, StorageError> {
+pub(super) fn open(shared: &Shared, node: NodeId) -> Result<Identity, StorageError> {
+    let folder = &*shared.folder;
     let path = folder.path(FILE);
     if let Some(identity) = read(folder, node)? {
-        repeat_failed_write(folder, node, &identity).map_err(unwritable(&path))?;
+        repeat_failed_write(shared, node, &identity).map_err(unwritable(&path))?;
         return Ok(identity);
     }
     let random = folder.random().map_err(unwritable(&path))?;
@@ -45,7 +47,7 @@ pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, Storag
         folder: StorageId(random.max(1)),
         registry: None,
     };
-    write(folder, node, &identity).map_err(unwritable(&path))?;
+    write(shared, node, &identity).map_err(unwritable(&path))?;
     Ok(identity)
 }
 
@@ -108,37 +110,37 @@ fn decode(bytes: &[u8], path: &Path, node: NodeId) -> Result<Identity, StorageEr
 /// may exist only in the kernel's cache, even once another fsync has succeeded.
 ///
 /// A node must be able to start on a full disk, so a lack of space leaves this to the next start.
-fn repeat_failed_write(folder: &dyn Folder, node: NodeId, identity: &Identity) -> io::Result<()> {
-    if !folder.names()?.iter().any(|name| name == UNFINISHED) {
+fn repeat_failed_write(shared: &Shared, node: NodeId, identity: &Identity) -> io::Result<()> {
+    if !shared.folder.names()?.iter().any(|name| name == UNFINISHED) {
         return Ok(());
     }
-    match replace(folder, node, identity) {
+    match replace(shared, node, identity) {
         Err(error) if means_no_room(&error) => Ok(()),
-        replaced => replaced.and_then(|()| sync_name(folder)),
+        replaced => replaced?,
     }
 }
 
 /// Replaces the identity, and returns when it is durable.
-pub(super) fn write(folder: &dyn Folder, node: NodeId, identity: &Identity) -> io::Result<()> {
-    replace(folder, node, identity)?;
-    sync_name(folder)
+pub(super) fn write(shared: &Shared, node: NodeId, identity: &Identity) -> io::Result<()> {
+    replace(shared, node, identity)?
 }
 
-/// Writes and fsyncs a new file, and renames it. The old file stays intact if this fails.
-fn replace(folder: &dyn Folder, node: NodeId, identity: &Identity) -> io::Result<()> {
+/// Writes and fsyncs a new file, and renames it. The old file stays intact if this fails. The inner
+/// result is that of the directory fsync after the rename.
+fn replace(shared: &Shared, node: NodeId, identity: &Identity) -> io::Result<io::Result<()>> {
     let payload = codec::encode(&(node, identity));
     let checksum = checksum_of(0, &payload).to_be_bytes();
     let bytes = [MAGIC.as_slice(), &[VERSION], &checksum, &payload].concat();
-    let mut file = folder.create(UNFINISHED)?;
+    let mut file = shared.folder.create(UNFINISHED)?;
     file.write_at(0, &bytes)?;
     file.sync()?;
-    folder.rename(UNFINISHED, FILE)
+    let synced = shared.rename_durably(|| shared.folder.rename(UNFINISHED, FILE))?;
+    Ok(mark_if_failed(&*shared.folder, synced))
 }
 
-/// Fsyncs the directory while a rename of the identity file may be pending, even one by an earlier
-/// process. A failed fsync can discard that rename, so it leaves a sign for the next start.
-pub(super) fn sync_name(folder: &dyn Folder) -> io::Result<()> {
-    let synced = folder.sync();
+/// Passes on the result of a directory fsync, and leaves a sign for the next start if it failed.
+/// The failure can discard a pending rename of the identity file, even one by an earlier process.
+pub(super) fn mark_if_failed(folder: &dyn Folder, synced: io::Result<()>) -> io::Result<()> {
     synced.inspect_err(|_| drop(folder.create(UNFINISHED)))
 }
 

@@ -182,7 +182,7 @@ fn continue_log(
 ) -> io::Result<Segment> {
     let (folder, writes) = (&*shared.folder, log.state.now.writes);
     // The previous process may have been killed between creating a file and fsyncing the directory.
-    identity::sync_name(folder)?;
+    identity::mark_if_failed(folder, folder.sync())?;
     // If no write began after the last valid record, any bytes after that record are stale data in
     // a recycled file, not a torn write. Keep appending to this segment in that case, which avoids
     // needing disk space for a new one.

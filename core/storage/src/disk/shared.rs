@@ -1,8 +1,9 @@
-//! The one lock of the storage, and the state that it guards.
+//! The main lock of the storage, and the state that it guards.
 //!
 //! No file is accessed or closed under the lock. A thread takes what it needs out of the state,
 //! does the I/O without the lock, and puts the result back. A log write waits for other threads
-//! only if the [disk is full](super::space::shortage).
+//! only if the [disk is full](super::space::shortage), or if it
+//! [renames a file](super::renames) while another thread fsyncs the directory.
 //!
 //! A [*change*](Shared::change) is a file modification by the snapshot store, and a *job* is a unit
 //! of work for the background thread.
@@ -23,6 +24,7 @@ use biglock_raft::{Position, Suffix};
 use super::files::Folder;
 use super::log::index::{Index, Place};
 use super::log::segment::{Prepared, Spare};
+use super::renames::DirectorySyncs;
 use super::sizes::Sizes;
 use super::snapshot::blocks::Receiving;
 use super::space::old_files::OldFiles;
@@ -164,8 +166,9 @@ pub(crate) struct Shared {
     pub(crate) folder: Arc<dyn Folder>,
     pub(super) sizes: Sizes,
     pub(super) monitor: Arc<Monitor<DiskState>>,
+    pub(super) syncs: Arc<Monitor<DirectorySyncs>>,
     /// The name of the thread in panics and diagrams.
-    thread: &'static str,
+    pub(super) thread: &'static str,
 }
 
 impl Shared {
@@ -175,6 +178,8 @@ impl Shared {
             folder,
             sizes,
             monitor: Arc::new(Monitor::with_clock(DiskState::default(), clock)),
+            // No wait on this monitor has a timeout, so its clock need not run.
+            syncs: Arc::new(Monitor::with_clock(Default::default(), Clock::manual())),
             thread: "disk",
         }
     }

@@ -149,7 +149,7 @@ impl DiskStorage {
             }
         }
         let offset = if let Some((mut next, offset)) = begun {
-            next.finish(&*self.shared.folder)?;
+            next.finish(&self.shared)?;
             self.segments.push(next.first);
             self.segment = next;
             offset
@@ -281,7 +281,7 @@ impl Storage for DiskStorage {
             && registry.is_some()
         {
             identity.registry = registry;
-            let write = || identity::write(&*self.shared.folder, self.state.node, identity);
+            let write = || identity::write(&self.shared, self.state.node, identity);
             with_room(&self.shared, write).map_err(unwritable(&path))?;
         }
         self.failed = false;
@@ -291,7 +291,7 @@ impl Storage for DiskStorage {
     }
 
     fn identity(&mut self, _: &Outside) -> Result<Option<Identity>, StorageError> {
-        let identity = identity::open(&*self.shared.folder, self.state.node)?;
+        let identity = identity::open(&self.shared, self.state.node)?;
         self.identity = Some(identity.clone());
         Ok(Some(identity))
     }

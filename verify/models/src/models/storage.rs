@@ -159,6 +159,18 @@ pub const MODELS: &[Model] = &[
         ..STORAGE
     },
     Model {
+        name: "storage-failed-fsync",
+        property: "a rename is never acknowledged if another thread's failed fsync discards it",
+        threads: 1,
+        goals: &[
+            "an error is returned",
+            "an error is tolerated",
+            "other directory fsyncs",
+        ],
+        body: races::failed_fsync,
+        ..STORAGE
+    },
+    Model {
         name: "storage-presence",
         property: "a segment that the storage itself replaces is not taken for a deleted one",
         threads: 2,

@@ -26,6 +26,7 @@ use super::state::{Change, State};
 use crate::StorageError;
 use crate::disk::error::{damaged, other_owner, refused, truncated, unknown_format, unreadable};
 use crate::disk::files::{File, Folder};
+use crate::disk::shared::Shared;
 use crate::error::means_no_room;
 
 /// The format version of segments and snapshots. Versions 1 to 3 were redb databases.
@@ -113,7 +114,7 @@ impl Segment {
     }
 
     /// Creates a durable segment that starts from `state` and has one record for each of `changes`.
-    /// Also returns the file offset of the first change.
+    /// Also returns the file offset of the first change. No other thread may be using `folder`.
     pub(crate) fn create(
         folder: &dyn Folder,
         state: &State,
@@ -124,7 +125,9 @@ impl Segment {
         for (number, change) in (segment.first..).zip(changes) {
             segment.put(&segment.encode(number, change))?;
         }
-        segment.finish(folder)?;
+        segment.sync()?;
+        segment.rename(folder)?;
+        folder.sync()?;
         Ok((segment, offset))
     }
 
@@ -193,10 +196,13 @@ impl Segment {
     }
 
     /// Makes a new segment durable, under its final name.
-    pub(crate) fn finish(&mut self, folder: &dyn Folder) -> io::Result<()> {
+    pub(crate) fn finish(&mut self, shared: &Shared) -> io::Result<()> {
         self.file.sync()?;
-        folder.rename(self.unfinished, &name(self.first))?;
-        folder.sync()
+        shared.rename_durably(|| self.rename(&*shared.folder))?
+    }
+
+    fn rename(&self, folder: &dyn Folder) -> io::Result<()> {
+        folder.rename(self.unfinished, &name(self.first))
     }
 }
 

@@ -154,11 +154,11 @@ impl Snapshots {
     /// Makes a written file durable, and gives it its final name.
     fn publish(&self, mut file: Box<dyn File>, from: &str, last: Position) -> io::Result<()> {
         file.sync()?;
-        self.shared.folder.rename(from, &name(last, COMPLETE))?;
+        let (shared, to) = (&self.shared, name(last, COMPLETE));
+        let synced = shared.rename_durably(|| shared.folder.rename(from, &to))?;
         // The log's segments are in this directory too, so a failed directory fsync must stop the
         // node. Replace the error kind with `Other`, because the node would keep running after a
         // full-disk error.
-        let synced = self.shared.folder.sync();
         synced.map_err(|error| io::Error::other(error.to_string()))
     }
 

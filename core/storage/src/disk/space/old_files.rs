@@ -42,17 +42,19 @@ fn stem(name: &str) -> &str {
 /// Durably renames the files to `*.old`, and queues them for deletion by the background thread.
 ///
 /// # Errors
-/// If a rename or the directory fsync fails. No file is queued in that case.
+/// If a rename or a directory fsync fails. No file is queued in that case.
 pub(crate) fn retire(shared: &Shared, mut names: Vec<String>) -> io::Result<()> {
     if names.is_empty() {
         return Ok(());
     }
-    for name in &mut names {
-        let old = stem(name).to_owned() + OLD;
-        shared.folder.rename(name, &old)?;
-        *name = old;
-    }
-    shared.folder.sync()?;
+    shared.rename_durably(|| {
+        for name in &mut names {
+            let old = stem(name).to_owned() + OLD;
+            shared.folder.rename(name, &old)?;
+            *name = old;
+        }
+        Ok(())
+    })??;
     shared.enter("add old files", |state| state.old.names.extend(names));
     Ok(())
 }

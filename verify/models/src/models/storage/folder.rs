@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use biglock_doubles::disk::{FakeDisk, State};
+use loom::thread::{self, ThreadId};
 
 use super::{File, Folder};
 use crate::world::World;
@@ -16,14 +17,16 @@ use crate::{checker, places};
 pub const WRITES: &str = "biglock.writes";
 pub const IDENTITY: &str = "identity.biglock";
 
-/// What an operation uses. Operations on different objects commute. An fsync changes nothing that
-/// another thread sees, so it has none. A length is one step with the operation before it.
+/// What an operation uses. Operations on different objects commute. A successful fsync changes
+/// nothing that other threads see, so it has none. A length is one step with the operation before.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub enum Object<Name> {
     Name(Name),
     Content(usize),
     /// The list of complete snapshots: the part of a listing that threads race for.
     Snapshots,
+    /// The pending renames of new files. They matter only if a directory fsync can fail.
+    Renames,
 }
 
 /// The objects of an operation that adds or removes these names.
@@ -44,6 +47,9 @@ pub struct Controls {
     pub operations: usize,
     /// The number of the one operation that fails.
     pub fails_at: Option<usize>,
+    /// Whether directory fsyncs fail, except on `spared_thread`.
+    pub fails_directory_syncs: bool,
+    pub spared_thread: Option<ThreadId>,
     pub has_failed: bool,
     pub is_closed: bool,
     /// If set, it receives the state before each change.
@@ -98,6 +104,7 @@ impl ModelFolder {
         let mutexes = controls.mutexes.as_mut()?;
         let key = match *object {
             Object::Snapshots => Object::Snapshots,
+            Object::Renames => Object::Renames,
             Object::Name(name) => Object::Name(name.into()),
             Object::Content(file) => Object::Content(file),
         };
@@ -181,7 +188,11 @@ impl Folder for ModelFolder {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.change(&naming(&[from, to]))?;
+        let mut objects = naming(&[from, to]);
+        if self.controls().fails_directory_syncs && !to.ends_with(".old") {
+            objects.push(Object::Renames);
+        }
+        self.change(&objects)?;
         self.disk.rename(from, to)?;
         if to.starts_with("log-") && to.ends_with(".biglock") {
             let seal = self.disk.content(to).into_iter().take(16).collect();
@@ -208,7 +219,20 @@ impl Folder for ModelFolder {
     }
 
     fn sync(&self) -> io::Result<()> {
+        if self.controls().fails_directory_syncs {
+            self.access(&[Object::Renames])?;
+            let mut controls = self.controls();
+            if controls.spared_thread != Some(thread::current().id()) {
+                controls.fails_at = Some(controls.operations + 1);
+            }
+        }
         self.run_sync(|| self.disk.sync())
+    }
+
+    /// Counting the fsyncs would multiply the interleavings of races in which none fails.
+    fn sync_can_fail(&self) -> bool {
+        let controls = self.controls();
+        controls.fails_directory_syncs || controls.fails_at.is_some()
     }
 
     fn random(&self) -> io::Result<u64> {

@@ -24,12 +24,17 @@ fn used(world: &World, layout: Layout) -> Driver {
     driver
 }
 
-/// Lets the disk thread run these steps, and checks the storage when all threads have ended.
-fn race(world: &World, driver: Driver, steps: &'static [Step]) {
+/// Ends the setup. From now on, loom interleaves the file operations.
+fn share(world: &World, driver: Driver) -> Arc<Mutex<Driver>> {
     world.run.forget();
     world.run.register_lock(driver.opened().storage.monitor());
     driver.folder.controls().mutexes = Some(Default::default());
-    let driver = Arc::new(Mutex::new(driver));
+    Arc::new(Mutex::new(driver))
+}
+
+/// Lets the disk thread run these steps, and checks the storage when all threads have ended.
+fn race(world: &World, driver: Driver, steps: &'static [Step]) {
+    let driver = share(world, driver);
     let there = driver.clone();
     world.thread("disk", move |_| there.lock().unwrap().run(steps));
     world.finally(move || {
@@ -105,6 +110,42 @@ pub fn background(world: &World) {
     checker::yield_now();
     driver.run(before);
     race(world, driver, steps);
+}
+
+/// The background thread's directory fsync fails while a segment or an identity file is renamed.
+pub fn failed_fsync(world: &World) {
+    // The first write after a snapshot starts a segment.
+    let cases: [(&[Step], Step); 2] = [(&[Put(20)], Vote), (&[Put(20), Vote], Register)];
+    let (before, step) = world.choose(cases);
+    let mut driver = used(world, Layout::Created);
+    let storage = driver.storage().disk().expect("it is one");
+    storage.start_thread().expect("loom gives threads");
+    checker::yield_now();
+    driver.run(before);
+    driver.folder.controls().fails_directory_syncs = true;
+    let driver = share(world, driver);
+    let there = driver.clone();
+    world.thread("disk", move |_| {
+        let mut driver = there.lock().unwrap();
+        driver.folder.controls().spared_thread = Some(loom::thread::current().id());
+        let outcome = match driver.step(step) {
+            Ok(()) => "an error is tolerated",
+            Err(_) => "an error is returned",
+        };
+        driver.folder.world.reached(outcome);
+    });
+    world.finally(move || {
+        checker::stop_exploring();
+        checker::yield_now();
+        let mut driver = driver.lock().unwrap();
+        assert!(driver.folder.controls().has_failed, "no fsync has failed");
+        driver.folder.controls().mutexes = None;
+        driver.folder.controls().fails_directory_syncs = false;
+        driver.check_durable();
+        driver.folder.world.run.close();
+        driver.run(&[Reopen]);
+        driver.check_durable();
+    });
 }
 
 /// A reader, and a disk thread that also does the background work.
