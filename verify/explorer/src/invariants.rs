@@ -297,11 +297,15 @@ impl Transition<'_> {
         }
         if let Some(snapshot) = new.machine.raft.snapshot() {
             let place = machine::place(snapshot.last);
-            if state_at(snapshot.last.index)
-                != Some(&Replica::restore(&new.machine.files.whole(snapshot))?)
-            {
+            let whole = new.machine.files.whole(snapshot);
+            if state_at(snapshot.last.index) != Some(&Replica::restore(&whole)?) {
                 return Err(format!(
                     "{id} has a snapshot of another state after {place}"
+                ));
+            }
+            if new.machine.raft.snapshot_bytes() != whole.data.len() as u64 {
+                return Err(format!(
+                    "{id} has a wrong length for its snapshot after {place}"
                 ));
             }
         }

@@ -490,7 +490,7 @@ impl Step<'_> {
             }
             Input::Written => {
                 let write = self.machine.write.take().expect("one is under way");
-                self.machine.store(write.batch);
+                self.machine.store(write.batch)?;
                 self.section(|raft| raft.written(write.id))?;
             }
             Input::Crash { .. } => unreachable!("it ends what this is about"),
@@ -590,7 +590,7 @@ impl Step<'_> {
                     && !(self.order.slow_disk || self.slow)
                 {
                     let id = write.id;
-                    self.machine.store(write.batch.clone());
+                    self.machine.store(write.batch.clone())?;
                     self.machine.write = None;
                     self.section(|raft| raft.written(id))?;
                     continue;

@@ -57,10 +57,16 @@ impl SnapshotDisk {
     /// Appends a received chunk to the partial snapshot. The last chunk completes the snapshot.
     ///
     /// # Errors
-    /// If the chunk does not start where the previous chunk ended.
+    /// If the chunk does not start where the previous chunk of the same transfer ended.
     pub fn write(&mut self, chunk: &IncomingChunk) -> Result<(), String> {
         let IncomingChunk { so_far, bytes } = chunk;
         let before = self.partial.take().filter(|_| so_far.received > 0);
+        if before
+            .as_ref()
+            .is_some_and(|(known, _)| (known.term, &known.head) != (so_far.term, &so_far.head))
+        {
+            return Err("a chunk continues another snapshot, or that of another leader".into());
+        }
         let mut data = before.map_or(Vec::new(), |(_, data)| data);
         if data.len() as u64 != so_far.received {
             return Err("a chunk of a snapshot does not follow those before it".into());

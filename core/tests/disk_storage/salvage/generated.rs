@@ -156,6 +156,12 @@ fn with_damage_a_prefix_of_a_former_log_is_kept_and_the_loss_is_reported() {
             (0..random.usize(1..4)).filter_map(|_| damage(&mut history.files, &mut random));
         let damaged = Vec::from_iter(damaged);
         let Some((report, stored)) = salvaged(&history.files) else {
+            // An intact snapshot can always be kept.
+            let hits_snapshot = damaged.iter().any(|name| name.starts_with("snapshot-"));
+            assert!(
+                hits_snapshot || history.stored.snapshot.is_none(),
+                "{damaged:?}"
+            );
             continue;
         };
         let Some(report) = report else {

@@ -70,15 +70,22 @@ impl Machine {
 
     /// Writes a batch to disk. If the batch contains a snapshot, the log entries that the snapshot
     /// covers are deleted, except for entries at index `batch.keep_from` or higher.
-    pub(super) fn store(&mut self, batch: Batch) {
+    pub(super) fn store(&mut self, batch: Batch) -> Result<(), String> {
         if let (Some(host), Some(snapshot)) = (&mut self.files.host, &batch.snapshot) {
             let entries = self.disk.log.iter();
             host.kept
                 .extend(entries.map(|(index, entry)| (index, entry.clone())));
             let kept = batch.keep_from.unwrap_or(u64::MAX)..=snapshot.last.index;
             host.kept.retain(|index, _| kept.contains(index));
+            // By log matching, entries that lead up to the snapshot's last entry are committed.
+            let term = host.kept.get(kept.end()).map(|entry| entry.term);
+            let matches = kept.is_empty() || term == Some(snapshot.last.term);
+            if !matches || kept.count() != host.kept.len() {
+                return Err("the entries that a snapshot keeps are not the committed ones".into());
+            }
         }
         self.disk.apply(batch);
+        Ok(())
     }
 }
 

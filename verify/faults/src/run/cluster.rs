@@ -308,7 +308,7 @@ impl Cluster {
                 node.process = None;
                 let words = log_tail(&self.logs, *id);
                 let names_damage = node.damaged.iter().any(|name| words.contains(name));
-                if !(node.may_end || (names_damage && status.code() == Some(1))) {
+                if !((node.may_end || names_damage) && status.code() == Some(1)) {
                     ended = Some((*id, status));
                 }
             }

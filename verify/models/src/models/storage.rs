@@ -38,6 +38,8 @@ pub const MODELS: &[Model] = &[
         goals: &[
             "an interrupted write is kept",
             "an interrupted write is reported",
+            "a start succeeds on a full disk",
+            "a start fails on a full disk",
             "a transfer is resumed",
         ],
         body: faults::crashes,

@@ -88,6 +88,12 @@ struct Record {
     stalled: Vec<Thread>,
     /// The threads that want to know the moment of their next section.
     marks: Vec<(ThreadId, Arc<OnceLock<Moment>>)>,
+    /// The calls so far that a node may make only once.
+    once: Vec<&'static str>,
+    has_failed_write: bool,
+    /// The snapshots being written. A call counts until its thread's next critical section, because
+    /// loom does not switch threads within the call.
+    writing: Vec<(ThreadId, Position)>,
 }
 
 /// What was true when a thread took the lock of a node.
@@ -238,6 +244,13 @@ impl Host {
         entries: Entries,
         with_job: Raft,
     ) -> Arc<NodeThreads> {
+        self.record().once = vec![
+            "snapshot_store",
+            "log_reader",
+            "load",
+            "identity",
+            "partial",
+        ];
         let (outside, mut raft) = (Outside::claim("apply"), raft.clone());
         let (mut machine, mut disk) = (self.state_machine(), self.disk(true));
         let resumption = Resumption::find(&outside, &mut machine, &mut raft, &mut disk);
@@ -403,6 +416,27 @@ impl Host {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn assert_once(&self, call: &'static str) {
+        let once = &mut self.record().once;
+        assert!(!once.contains(&call), "`{call}` is called twice");
+        once.push(call);
+    }
+
+    fn assert_after(&self, call: &str, earlier: &'static str) {
+        let is_after = self.record().once.contains(&earlier);
+        assert!(is_after, "`{call}` is called before `{earlier}`");
+    }
+
+    /// Asserts that no other thread is writing the snapshot at `last`.
+    fn begin_writing(&self, last: Position) {
+        let (own, writing) = (thread::current().id(), &mut self.record().writing);
+        assert!(
+            writing.iter().all(|&(id, at)| id == own || at != last),
+            "two calls for the snapshot at {last:?} overlap"
+        );
+        writing.push((own, last));
+    }
+
     fn is_due(&self, what: &'static str, failure: Failure) -> bool {
         let mut record = self.record();
         if record
@@ -508,6 +542,9 @@ impl Observer<NodeState> for Hosted<Watch> {
         );
         if let Some(state) = state {
             let mut record = self.0.record();
+            record
+                .writing
+                .retain(|(id, _)| *id != thread::current().id());
             let view = View::of(state);
             (record.view, record.due) = (Some(view), Due::of(state));
             let is_own = |(id, _): &mut (ThreadId, _)| *id == thread::current().id();
@@ -530,6 +567,8 @@ impl Observer<NodeState> for Hosted<Watch> {
 
 impl Storage for Hosted<ModelDisk> {
     fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.0.assert_after("load", "log_reader");
+        self.0.assert_once("load");
         self.0.record().is_loading = true;
         let mut stored = self.1.load(outside)?;
         stored.identity = None;
@@ -538,6 +577,8 @@ impl Storage for Hosted<ModelDisk> {
     }
 
     fn identity(&mut self, outside: &Outside) -> Result<Option<Identity>, StorageError> {
+        self.0.assert_after("identity", "load");
+        self.0.assert_once("identity");
         Ok(self.1.load(outside)?.identity)
     }
 
@@ -555,16 +596,25 @@ impl Storage for Hosted<ModelDisk> {
             self.0.record().hung = Some(thread::current());
             thread::park();
         }
+        self.0.assert_after("write", "load");
+        // The flag stays set after an error or a panic.
+        let has_failed = std::mem::replace(&mut self.0.record().has_failed_write, true);
+        assert!(!has_failed, "the storage is called after a failed write");
         self.0.write("writes to the disk")?;
         let _ordered = batch.snapshot.as_ref().map(|_| self.0.snapshots.lock());
-        self.1.write(outside, batch)
+        self.1.write(outside, batch)?;
+        self.0.record().has_failed_write = false;
+        Ok(())
     }
 
     fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
+        self.0.assert_once("snapshot_store");
         Some(Arc::new(self.0.clone()))
     }
 
     fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
+        self.0.assert_after("log_reader", "snapshot_store");
+        self.0.assert_once("log_reader");
         Some(Arc::new(self.0.clone()))
     }
 }
@@ -600,6 +650,7 @@ impl SnapshotStore for Host {
         head: &SnapshotHead,
         state: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
     ) -> Result<u64, StorageError> {
+        self.begin_writing(head.last);
         self.write("saves a snapshot")?;
         self.files.save(head, state)
     }
@@ -616,11 +667,14 @@ impl SnapshotStore for Host {
     }
 
     fn receive(&self, so_far: &PartialSnapshot, chunk: &[u8]) -> Result<(), StorageError> {
+        self.assert_after("receive", "partial");
+        self.begin_writing(so_far.head.last);
         self.write("stores a chunk")?;
         self.files.receive(so_far, chunk)
     }
 
     fn complete(&self, head: &SnapshotHead) -> Result<(), StorageError> {
+        self.begin_writing(head.last);
         self.write("completes a snapshot")?;
         self.files.complete(head)
     }
@@ -630,6 +684,7 @@ impl SnapshotStore for Host {
     }
 
     fn partial(&self) -> Option<PartialSnapshot> {
+        self.assert_once("partial");
         // This is the last call of a starting node to its storage.
         self.record().is_loading = false;
         let partial = self.files.partial();

@@ -10,7 +10,10 @@ fn reopen(disk: &FakeDisk, name: &str) -> Option<(Stored, Option<String>)> {
     let before = disk.state();
     match open(disk) {
         Ok(mut storage) => {
-            let found = storage.load(&outside()).ok()?;
+            let names_file = |error: &crate::StorageError| {
+                assert!(error.to_string().contains("snapshot-"), "{name}: {error}");
+            };
+            let found = storage.load(&outside()).inspect_err(names_file).ok()?;
             Some((found, storage.dropped().map(str::to_owned)))
         }
         Err(error) => {

@@ -290,15 +290,38 @@ pub fn crashes(world: &World) {
     }
     if is_kept {
         world.reached("an interrupted write is kept");
-        // The recovery has repeated the write. The power can fail during that, too.
-        for (state, expected) in &driver.moments {
-            let state = state.crashed(|change, _| change + 1 == state.pending());
-            Driver::new(world, *layout, state, Reference::clone(expected)).run(&[Reopen]);
-        }
+    }
+    // The power can fail during the recovery, too.
+    let mut interrupted = std::mem::take(&mut driver.moments);
+    for (state, _) in &mut interrupted {
+        *state = state.crashed(|change, _| change + 1 == state.pending());
+    }
+    interrupted.dedup_by(|next, known| Arc::ptr_eq(&next.1, &known.1) && next.0.is_like(&known.0));
+    for (state, expected) in interrupted {
+        let mut again = Driver::new(world, *layout, state, Reference::clone(&expected));
+        again.run(&[Reopen]);
+        go_on(&mut again);
     }
     if has_cache {
         // A power failure right after this recovery leads to a second one, which must work too.
         go_on(&mut driver.check_durable());
+    }
+    go_on(&mut driver);
+    world.note("disk", "the same crash, with a full disk");
+    let driver = Driver::new(world, *layout, state.clone(), Reference::clone(expected));
+    start_on_full_disk(world, driver);
+}
+
+/// A start on a full disk may fail, but it loses nothing.
+fn start_on_full_disk(world: &World, mut driver: Driver) {
+    driver.folder.disk.limit(Some(0));
+    let started = driver.step(Reopen);
+    driver.folder.disk.limit(None);
+    if started.is_ok() {
+        world.reached("a start succeeds on a full disk");
+    } else {
+        world.reached("a start fails on a full disk");
+        driver.run(&[Reopen]);
     }
     go_on(&mut driver);
 }
