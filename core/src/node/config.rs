@@ -103,6 +103,9 @@ pub struct Config {
     /// `max_inflight_messages` times the transport's message size.
     pub max_unapplied_bytes: usize,
     /// The maximum number of pending reads on this node. Default: 65,536.
+    ///
+    /// Calls of [`confirm_leadership`](crate::Node::confirm_leadership) count too. A call that
+    /// fails because the node has lost leadership can keep counting for a few election timeouts.
     pub max_pending_reads: usize,
     /// How many bytes of log entries trigger a snapshot and log compaction. If the storage keeps
     /// snapshots in files, as [`DiskStorage`](crate::DiskStorage) does, the node also waits until

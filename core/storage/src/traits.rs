@@ -80,6 +80,9 @@ pub trait Storage: Send {
     /// If the batch is not certain to be durable. The node then stops, and does not call the
     /// storage again. As an exception, the node keeps running if the batch contains a snapshot's
     /// data and the error is [`StorageError::no_room`].
+    ///
+    /// Other threads may still call the [`SnapshotStore`] and the [`LogReader`] until they notice
+    /// that the node has stopped.
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError>;
 
     /// The identity of this storage: a random ID chosen when it was created, and the latest
@@ -302,7 +305,8 @@ pub trait SnapshotStore: Send + Sync {
 }
 
 /// The data of a stored snapshot, as [`SnapshotStore::open`] returns it. Every seekable reader
-/// implements it, such as a file or a cursor.
+/// implements it, such as a file or a cursor. A node seeks from the start, and a backup also seeks
+/// to the end.
 ///
 /// # Example
 ///

@@ -136,11 +136,13 @@ impl Node {
     /// Transfers leadership to another voter (dissertation, 3.10), and returns once that node is
     /// the leader. Call it on the leader.
     ///
-    /// Proposals are rejected during the transfer. If the target does not win an election within
-    /// the maximum election timeout, this node remains the leader.
+    /// Proposals are rejected during the transfer. If the target does not campaign within the
+    /// maximum election timeout, this node remains the leader. A target that campaigns starts a new
+    /// term even if it cannot win, so a failed transfer can cause an election.
     ///
     /// The target must first write a no-op entry, so that a target with a hung disk cannot depose
-    /// the leader. The transfer is refused if the target is unresponsive or far behind;
+    /// the leader. A leader with an [instant](crate::Storage::is_instant) storage skips this test.
+    /// The transfer is refused if the target is unresponsive or far behind;
     /// [`force_transfer_leadership`](Node::force_transfer_leadership) tries anyway.
     ///
     /// ```
