@@ -4,6 +4,7 @@
 //!   is true for changes to directory entries.
 //! - A failed fsync discards the pending data, although reads still return it from the page cache.
 //! - A file occupies disk space until it is both unlinked and closed.
+//! - A write that does not fit on the disk stores as many bytes as do fit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -42,7 +43,7 @@ pub struct State {
     durable_names: Names,
     /// In order.
     pending: Vec<Change>,
-    /// How many random numbers were drawn.
+    /// The seed of the latest random number.
     drawn: u64,
 }
 
@@ -98,6 +99,13 @@ impl State {
         let file = *file;
         torn.files[file] = torn.crashed(|_, _| true).files.swap_remove(file);
         Some(torn)
+    }
+
+    /// Writes to the page cache.
+    fn write(&mut self, file: usize, offset: usize, data: &[u8]) {
+        write(&mut self.files[file], offset, data);
+        let data = Arc::new(data.to_vec());
+        self.pending.push(Change::Write { file, offset, data });
     }
 
     /// The disk after a crash of the machine that kept these sectors of these changes.
@@ -165,6 +173,10 @@ struct Disk {
     state: State,
     /// The state before each sync, once it was requested.
     tape: Option<Vec<State>>,
+    /// Each state in which a kill could leave the directory, during `FakeDisk::states_during`.
+    steps: Option<Vec<State>>,
+    /// Whether the latest file operation was a directory fsync that failed.
+    skips_step: bool,
     /// How many more syncs succeed.
     syncs: Option<usize>,
     /// How many bytes have room.
@@ -174,6 +186,13 @@ struct Disk {
 }
 
 impl Disk {
+    /// Records the state before a file operation.
+    fn record_step(&mut self) {
+        if let Some(steps) = &mut self.steps {
+            steps.push(self.state.clone());
+        }
+    }
+
     fn used(&self) -> usize {
         let files = self.state.names.values().chain(&self.open);
         let length = |file: &usize| self.state.files[*file].len();
@@ -193,6 +212,57 @@ impl FakeDisk {
             ..Disk::default()
         };
         FakeDisk(Arc::new(Mutex::new(disk)))
+    }
+
+    /// An empty directory whose random numbers, such as its identity, depend on `seed`.
+    pub fn with_seed(seed: u64) -> FakeDisk {
+        FakeDisk::new(State {
+            drawn: seed,
+            ..State::default()
+        })
+    }
+
+    /// This disk as the next process finds it, if the present one leaves it in `state`. It keeps
+    /// its capacity, but fsyncs work again, and the old process can no longer change it.
+    pub fn after_exit(&self, state: State) -> FakeDisk {
+        let next = FakeDisk::new(state);
+        // A power failure may have brought deleted files back.
+        let used = next.disk().used();
+        next.disk().capacity = self.disk().capacity.map(|capacity| capacity.max(used));
+        next
+    }
+
+    /// Runs `work`, and returns each state in which a kill could have left the directory: before
+    /// every file operation, in the middle of writes, and at the end.
+    ///
+    /// A kill does not keep the storage from noting that a directory fsync has failed. The manual
+    /// states that case as a limit.
+    pub fn states_during(&self, work: impl FnOnce()) -> Vec<State> {
+        self.disk().steps = Some(Vec::new());
+        work();
+        let mut disk = self.disk();
+        disk.record_step();
+        disk.steps.take().unwrap_or_default()
+    }
+
+    /// Flips a bit of the [file](FakeDisk::file) with this number, on the disk and in the page
+    /// cache. Does nothing if the file ends before `offset`.
+    pub fn flip_bit(&self, file: usize, offset: usize) {
+        let state = &mut self.disk().state;
+        for content in [&mut state.files[file], &mut state.durable_files[file]] {
+            if let Some(byte) = Arc::make_mut(content).get_mut(offset) {
+                *byte ^= 1;
+            }
+        }
+    }
+
+    /// Locks the disk for a file operation that changes it.
+    fn begin_step(&self) -> MutexGuard<'_, Disk> {
+        let mut disk = self.disk();
+        if !std::mem::take(&mut disk.skips_step) {
+            disk.record_step();
+        }
+        disk
     }
 
     fn disk(&self) -> MutexGuard<'_, Disk> {
@@ -246,7 +316,7 @@ impl FakeDisk {
     }
 
     fn sync_these(&self, which: impl Fn(&Change) -> bool) -> io::Result<()> {
-        let disk = &mut *self.disk();
+        let disk = &mut *self.begin_step();
         if let Some(tape) = &mut disk.tape {
             tape.push(disk.state.clone());
         }
@@ -276,7 +346,7 @@ impl FakeDisk {
     }
 
     fn rename_or_remove(&self, name: &str, change: Change) -> io::Result<()> {
-        let state = &mut self.disk().state;
+        let state = &mut self.begin_step().state;
         if !state.names.contains_key(name) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -310,7 +380,7 @@ impl Folder for FakeDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let mut disk = self.disk();
+        let mut disk = self.begin_step();
         let state = &mut disk.state;
         // An existing file is emptied. A new one behaves the same, because both may be lost.
         let file = state.files.len();
@@ -334,12 +404,15 @@ impl Folder for FakeDisk {
 
     fn random(&self) -> io::Result<u64> {
         let state = &mut self.disk().state;
-        state.drawn += 1;
+        state.drawn = state.drawn.wrapping_add(1);
         Ok(fastrand::Rng::with_seed(state.drawn).u64(..))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.sync_these(|change| !matches!(change, Change::Write { .. } | Change::Shorten { .. }))
+        let synced = self
+            .sync_these(|change| !matches!(change, Change::Write { .. } | Change::Shorten { .. }));
+        self.disk().skips_step = synced.is_err();
+        synced
     }
 }
 
@@ -363,7 +436,7 @@ impl Drop for Open {
 impl File for Open {
     fn shorten(&mut self, length: u64) -> io::Result<()> {
         let (file, length) = (self.file, length as usize);
-        let state = &mut self.disk.disk().state;
+        let state = &mut self.disk.begin_step().state;
         Arc::make_mut(&mut state.files[file]).truncate(length);
         state.pending.push(Change::Shorten { file, length });
         Ok(())
@@ -390,21 +463,27 @@ impl Read for Open {
 
 impl Write for Open {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        let mut disk = self.disk.disk();
+        let disk = &mut *self.disk.begin_step();
         let (file, offset) = (self.file, self.position);
-        let grows = (offset + data.len()).saturating_sub(disk.state.files[file].len());
-        if disk
-            .capacity
-            .is_some_and(|capacity| disk.used() + grows > capacity)
-        {
+        let fitting = disk.capacity.map_or(usize::MAX, |capacity| {
+            (disk.state.files[file].len() + capacity).saturating_sub(disk.used() + offset)
+        });
+        if fitting == 0 && !data.is_empty() {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        write(&mut disk.state.files[file], offset, data);
-        disk.state.pending.push(Change::Write {
-            file,
-            offset,
-            data: Arc::new(data.to_vec()),
-        });
+        let data = &data[..data.len().min(fitting)];
+        // A kill tears a write at a page boundary. With slightly different data before it, any
+        // write could span one, except for a small write at the start of a file.
+        if let Some(steps) = disk
+            .steps
+            .as_mut()
+            .filter(|_| offset > 0 || data.len() > SECTOR)
+        {
+            let mut torn = disk.state.clone();
+            torn.write(file, offset, &data[..data.len() / 2]);
+            steps.push(torn);
+        }
+        disk.state.write(file, offset, data);
         self.position += data.len();
         Ok(data.len())
     }
