@@ -8,6 +8,7 @@ mod full_disk;
 mod numbers;
 mod old_files;
 mod pace;
+mod snapshot_leftovers;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,6 +4,7 @@
 //! Each checksum is seeded with the block number, so a block at the wrong position is detected too.
 
 use std::io::{self, SeekFrom};
+use std::ops::Range;
 
 use biglock_raft::{SnapshotHead, Term};
 
@@ -53,6 +54,19 @@ impl BlockFile {
         self.file.seek(SeekFrom::Start(self.offset(number)))?;
         self.file.read_exact(block)?;
         Ok(block.split_off(length) == checksum(number, block))
+    }
+
+    /// Writes these whole blocks again, and fsyncs them. Block 0 includes the file's header.
+    pub(super) fn rewrite(&mut self, numbers: Range<u64>) -> io::Result<()> {
+        let start = match numbers.start {
+            0 => 0,
+            first => self.offset(first),
+        };
+        let mut bytes = vec![0; (self.offset(numbers.end) - start) as usize];
+        self.file.seek(SeekFrom::Start(start))?;
+        self.file.read_exact(&mut bytes)?;
+        self.file.write_at(start, &bytes)?;
+        self.file.sync()
     }
 
     fn offset(&self, number: u64) -> u64 {

@@ -9,7 +9,7 @@ use super::blocks::{BlockFile, Receiving, Unfinished};
 use super::format::{
     COMPLETE, UNFINISHED, encode_head, name, partial_name, partial_position, position, read_head,
 };
-use super::stream::{Reader, Writer};
+use super::stream::{MAX_BLOCKS_PER_SYNC, Reader, Writer};
 use crate::disk::command_notes;
 use crate::disk::error::{damaged, misused, unreadable, unsaved, vanished};
 use crate::disk::files::File;
@@ -115,9 +115,13 @@ impl Snapshots {
 
     /// Deletes all snapshot files except the snapshot at `last` and any partly received newer one.
     pub(crate) fn delete_others(&self, last: Position) -> io::Result<()> {
+        for name in self.shared.folder.names()? {
+            if position(&name, COMPLETE).is_some_and(|position| position != last) {
+                large_files::remove_complete(&self.shared, &name)?;
+            }
+        }
         self.delete(|name| {
-            position(name, COMPLETE).is_some_and(|position| position != last)
-                || position(name, UNFINISHED).is_some()
+            position(name, UNFINISHED).is_some()
                 || partial_position(name).is_some_and(|(part, _)| part.index <= last.index)
         })
     }
@@ -366,7 +370,11 @@ impl SnapshotStore for Snapshots {
         if sound == 0 {
             return None;
         }
-        let blocks = self.blocks(folder.open(name).ok()?, begin);
+        let mut blocks = self.blocks(folder.open(name).ok()?, begin);
+        // If a process was killed during an fsync that failed, it has not deleted the file, and the
+        // error is not reported again. The last blocks may then exist only in the page cache.
+        let rewritten = blocks.rewrite(sound.saturating_sub(MAX_BLOCKS_PER_SYNC)..sound);
+        rewritten.inspect_err(|why| self.discard(name, why)).ok()?;
         self.swap_receiving(Some(Receiving {
             term,
             head: head.clone(),

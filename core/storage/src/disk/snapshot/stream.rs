@@ -103,7 +103,7 @@ impl Seek for Reader {
 const BLOCKS_PER_SYNC: u64 = 4;
 /// The number of blocks between fsyncs when the snapshot is falling behind the log's growth. Fewer
 /// fsyncs let it finish sooner.
-const MAX_BLOCKS_PER_SYNC: u64 = 16;
+pub(super) const MAX_BLOCKS_PER_SYNC: u64 = 16;
 
 /// Appends data to an unfinished snapshot file.
 pub(super) struct Writer<'a> {

@@ -63,11 +63,23 @@ pub(crate) fn unlink(shared: &Shared, name: &str) -> io::Result<Option<Shrinking
 
 /// Deletes a file, truncating it gradually if it is large.
 pub(crate) fn remove(shared: &Shared, name: &str) -> io::Result<()> {
-    let mut rest = unlink(shared, name)?;
+    free(shared, unlink(shared, name)?);
+    Ok(())
+}
+
+/// Like [`remove`], for a file whose name says that it is complete. Fsyncs the directory before
+/// truncating, so that a power failure cannot bring half of the file back under that name.
+pub(crate) fn remove_complete(shared: &Shared, name: &str) -> io::Result<()> {
+    let mut rest = None;
+    shared.rename_durably(|| unlink(shared, name).map(|file| rest = file))??;
+    free(shared, rest);
+    Ok(())
+}
+
+fn free(shared: &Shared, mut rest: Option<Shrinking>) {
     while let Some(file) = rest {
         rest = file.free_part(shared);
     }
-    Ok(())
 }
 
 /// Truncates the file to `length` in throttled steps, and returns it.
