@@ -33,9 +33,12 @@ mod error;
 mod file;
 mod format;
 mod new_cluster;
+mod survivor;
 mod take;
 
 pub use error::BackupError;
 pub use file::save;
 pub use format::{Backup, BackupInfo, verify};
 pub use new_cluster::{RestoreOptions, first_term, restore, restore_with};
+#[doc(hidden)]
+pub use survivor::only_member;

@@ -65,6 +65,7 @@ pub(crate) use work::snapshot_data::{encode_sessions, read_sessions};
 // Internals for the checks in `verify/` and for the binary. They are not in the documented API.
 #[doc(hidden)]
 pub use {
+    handle::start::load_storage,
     observe::events::{Event, EventFinder},
     observe::log::Events,
     observe::trace::{Mark, Note, Record, Recorder, START, TracedState},
@@ -78,7 +79,7 @@ pub use {
     work::bookmarks::Resumption,
     work::command_notes::recovered_notes,
     work::responder::{Completion, Seen},
-    work::snapshot_data::FrozenSnapshot,
+    work::snapshot_data::{FrozenSnapshot, stored_length},
 };
 
 #[doc(hidden)]

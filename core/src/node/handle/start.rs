@@ -14,8 +14,8 @@ use crate::node::work::stored_registry::repair_registry;
 use crate::node::{
     Config, ConfigError, MIN_PAYLOAD, NodeState, NodeThreads, Resumption, StartError, StateMachine,
 };
-use crate::raft::{Batch, Raft, StepContext};
-use crate::{Inbox, Outside, Storage, StorageError, Transport};
+use crate::raft::{Batch, Raft, Settings, StepContext};
+use crate::{Inbox, Outside, SnapshotStore, Storage, StorageError, Stored, Transport};
 
 /// How long a busy follower's apply thread pauses between batches, so that it is not woken for
 /// every message.
@@ -97,23 +97,9 @@ impl Node {
         check_storage(&outside, config.id, storage.opened_for_node());
         let snapshots = storage.snapshot_store();
         let log_reader = snapshots.as_ref().and_then(|_| storage.log_reader());
-        let mut stored = storage.load(&outside)?;
-        if !stored.is_whole() {
-            let why = "the loaded log does not begin where its snapshot ends";
-            return Err(StorageError::new(why).into());
-        }
-        if stored.founders.is_none() {
-            // On the first start, make the initial members durable before any message is sent.
-            let founders = stored.founded_by(&settings.members)?;
-            storage.write(
-                &outside,
-                Batch::new(stored.hard_state).with_founders(founders),
-            )?;
-        }
-        stored.identity = storage.identity(&outside)?;
-        let founders = stored.founded_by(&settings.members)?;
         let store = snapshots.as_deref();
-        repair_registry(&outside, config.id, &mut stored, &mut storage, store)?;
+        let stored = load_storage(&outside, &settings, &mut storage, store)?;
+        let founders = stored.founded_by(&settings.members)?;
         let configured = std::mem::replace(&mut settings.members, founders);
         let known = stored.members().unwrap_or(&settings.members);
         if !configured.ids().eq(known.ids()) && !configured.ids().eq(settings.members.ids()) {
@@ -228,6 +214,36 @@ impl Node {
         self.joinable().push(thread);
         Ok(())
     }
+}
+
+/// Loads and validates a storage's contents and identity, and makes the writes that a start needs.
+///
+/// # Errors
+/// If the storage fails, or was first started with other members than `settings` has.
+pub fn load_storage(
+    outside: &Outside,
+    settings: &Settings,
+    storage: &mut dyn Storage,
+    store: Option<&dyn SnapshotStore>,
+) -> Result<Stored, StartError> {
+    let mut stored = storage.load(outside)?;
+    if !stored.is_whole() {
+        let why = "the loaded log does not begin where its snapshot ends";
+        return Err(StorageError::new(why).into());
+    }
+    if stored.founders.is_none() {
+        // On the first start, make the initial members durable before any message is sent.
+        let founders = stored.founded_by(&settings.members)?;
+        storage.write(
+            outside,
+            Batch::new(stored.hard_state).with_founders(founders),
+        )?;
+    }
+    stored.identity = storage.identity(outside)?;
+    // Refuse a wrong configuration before repairing anything.
+    stored.founded_by(&settings.members)?;
+    repair_registry(outside, settings.id, &mut stored, storage, store)?;
+    Ok(stored)
 }
 
 /// Returns a random number from the operating system. `fastrand`'s global generator is not used,

@@ -87,7 +87,7 @@ impl fmt::Debug for FrozenSnapshot {
 ///
 /// Returns `written` after a read error, because a later snapshot may have replaced this one. If
 /// that length is wrong, the transfer thread notices before it sends the last chunk.
-pub(crate) fn stored_length(store: &dyn SnapshotStore, last: Position, written: u64) -> u64 {
+pub fn stored_length(store: &dyn SnapshotStore, last: Position, written: u64) -> u64 {
     let Ok(mut data) = store.open(last) else {
         return written;
     };

@@ -55,6 +55,16 @@ pub struct Salvaged {
 /// If the directory belongs to another node or release, has nothing to keep, or the disk fails.
 pub fn salvage(path: &Path, id: NodeId) -> Result<Option<Salvaged>, StorageError> {
     let folder = Arc::new(RealFolder::make(path).map_err(unreadable(path))?);
+    salvage_in(folder, path, id, Sizes::default())
+}
+
+/// Like [`salvage`], for any directory. Errors refer to the directory as `path`.
+pub fn salvage_in(
+    folder: Arc<dyn Folder>,
+    path: &Path,
+    id: NodeId,
+    sizes: Sizes,
+) -> Result<Option<Salvaged>, StorageError> {
     let mut log = Scan::default();
     let segments = segment::list(&*folder)?;
     for (at, &first) in segments.iter().enumerate() {
@@ -69,7 +79,7 @@ pub fn salvage(path: &Path, id: NodeId) -> Result<Option<Salvaged>, StorageError
     if log.writes < acknowledged {
         log.record_gap("the end of the log", log.writes + 1, acknowledged);
     }
-    let base = log.choose_snapshot(folder.clone())?;
+    let base = log.choose_snapshot(folder.clone(), sizes)?;
     if log.damage.is_empty() && log.is_complete() {
         return Ok(None);
     }
@@ -279,14 +289,18 @@ impl Scan {
 
     /// Finds the latest snapshot that can be read completely, and returns its last included term
     /// and index. Both are zero if there is no such snapshot.
-    fn choose_snapshot(&mut self, folder: Arc<dyn Folder>) -> Result<Position, StorageError> {
+    fn choose_snapshot(
+        &mut self,
+        folder: Arc<dyn Folder>,
+        sizes: Sizes,
+    ) -> Result<Position, StorageError> {
         let names = folder.names().map_err(unreadable(&folder.path("")))?;
         let stored = |name: &String| format::position(name, format::COMPLETE);
         let mut candidates: Vec<Position> = names.iter().filter_map(stored).collect();
         candidates.extend(Some(self.snapshot).filter(|named| named.index > 0));
         candidates.sort_by_key(|last| (last.index, last.term));
         candidates.dedup();
-        let store = Snapshots::new(&Shared::new(folder, Sizes::default(), Clock::monotonic()));
+        let store = Snapshots::new(&Shared::new(folder, sizes, Clock::monotonic()));
         let mut chosen = None;
         for last in candidates.into_iter().rev() {
             // A crash can leave a newer snapshot than the recorded one. Unless other damage causes

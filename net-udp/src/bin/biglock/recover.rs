@@ -2,20 +2,16 @@
 
 mod folder_copy;
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
+use biglock::backup::only_member;
 use biglock::disk_parts::{self, Salvaged};
 use biglock::node::recovered_notes;
-use biglock::raft::{ClusterId, Registry, StorageId, Stored};
-use biglock::{
-    Batch, DiskStorage, Entry, HardState, Member, Members, NodeId, Outside, Payload, SnapshotStore,
-    Storage, StorageError, Term,
-};
+use biglock::{Batch, DiskStorage, Members, NodeId, Outside, SnapshotStore, Storage, StorageError};
 
 use crate::new_folder::{self, NewFolder, NewTerms};
 use crate::{errors, value_parsers};
@@ -209,7 +205,7 @@ fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> 
             &recovered_notes(&notes, original, copy, last.index),
         )?;
     }
-    let batch = only_member(&stored, &members, id, copy, args.terms.above());
+    let batch = only_member(&stored, id, copy, args.terms.above());
     storage.write(&outside, batch)?;
     Ok(Found {
         members,
@@ -236,45 +232,4 @@ fn save_notes(store: &dyn SnapshotStore, folder: &Path, notes: &[u8]) -> Result<
 fn without_file(sentence: &str) -> String {
     let rest = sentence.split_once(".biglock: ").map(|(_, rest)| rest);
     rest.unwrap_or(sentence).into()
-}
-
-/// Builds the storage batch that makes node `id` the only member of a cluster with a new identity.
-/// Once the node becomes leader, it commits these entries, and with them the whole existing log.
-fn only_member(
-    stored: &Stored,
-    members: &Members,
-    id: NodeId,
-    folder: StorageId,
-    above: Term,
-) -> Batch {
-    let last = stored.log.last();
-    // Skip ahead by many terms, because the old cluster may have reached terms that this node never
-    // saw.
-    let next = Term(stored.hard_state.term.max(last.term).max(above).0 + 1);
-    let term = biglock::backup::first_term(next, folder.0);
-    let address = members.get(id).map(|member| member.address.clone());
-    let address = address.unwrap_or_default();
-    let voter = true;
-    let entry = |payload| Entry {
-        term,
-        time: stored.log.last_time(),
-        payload,
-    };
-    let members = Members::from_iter([(id, Member { voter, address })]);
-    let registry = Registry {
-        cluster: ClusterId::recovered(folder),
-        folders: BTreeMap::from([(id, Some(folder))]),
-    };
-    let entries = vec![
-        entry(Payload::Members(members)),
-        entry(Payload::Registry(registry.clone().into())),
-    ];
-    let voted_for = None;
-    let mut batch = Batch::new(HardState { term, voted_for })
-        .with_founders(Members::voting([id]))
-        .with_log(last.index + 1, entries);
-    // Store the new cluster identity now, without waiting for its log entry to commit. The node
-    // then rejects the old cluster's messages from startup, even before it becomes leader.
-    batch.registry = Some((last.index + 2, registry));
-    batch
 }
