@@ -4,12 +4,11 @@
 //!
 //! [`NodeThreads::backup`]: biglock::node::NodeThreads::backup
 
-use std::io::Read;
-
+use biglock::StorageError;
 use biglock::raft::Snapshot;
-use biglock::{SnapshotStore, StorageError};
 
 use super::callers::Call;
+use super::disk::read_snapshot;
 use super::goals::Reached;
 use super::machine::{LAG, Machine};
 use super::pairs::Ingredient;
@@ -71,11 +70,8 @@ impl Machine {
 
     /// Reads the data of a snapshot, if it is in a file.
     fn read_data(&self, snapshot: &mut Snapshot) -> Result<(), StorageError> {
-        if let Some(files) = self.disk.files() {
-            let mut data = Vec::new();
-            let read = files.open(snapshot.last)?.read_to_end(&mut data);
-            read.expect("the file is in memory");
-            snapshot.data = data.into();
+        if let Some(store) = self.disk.store() {
+            snapshot.data = read_snapshot(&*store, snapshot.last)?;
         }
         Ok(())
     }

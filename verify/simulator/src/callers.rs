@@ -91,6 +91,8 @@ pub(super) struct Callers {
     unconfirmed: Vec<Time>,
     /// When the latest message of each node arrived.
     pub(super) last_contact: BTreeMap<NodeId, Time>,
+    /// The end of the latest pause of the process. The deadlines of older calls count from here.
+    pub(super) resumed: Time,
 }
 
 impl Default for Callers {
@@ -106,6 +108,7 @@ impl Default for Callers {
             applied: (0, Time::ZERO),
             unconfirmed: Vec::new(),
             last_contact: BTreeMap::new(),
+            resumed: Time::ZERO,
         }
     }
 }
@@ -119,8 +122,8 @@ fn longest_wait(raft: &Raft) -> Duration {
 impl Machine {
     /// Makes a call. Returns whether the node accepted it.
     pub(super) fn begin(&mut self, context: &mut Context, call: Call) -> bool {
-        let now = self.clock(context.now);
-        let Some(node) = &mut self.node else {
+        let (now, is_paused) = (self.clock(context.now), self.is_paused(context.now));
+        let Some(node) = self.node.as_mut().filter(|_| !is_paused) else {
             return false;
         };
         node.callers.calls += 1;
@@ -434,7 +437,7 @@ impl Callers {
         }
         for &(awaits, since) in self.waiting.values().filter(|call| call.0.has_deadline()) {
             assert!(
-                now < since.max(self.applied.1) + longest_wait(raft),
+                now < since.max(self.applied.1).max(self.resumed) + longest_wait(raft),
                 "a call to {} does not end: it has waited {:?} for {awaits:?}",
                 raft.id(),
                 now.since(since)
@@ -448,7 +451,7 @@ impl Callers {
         if self.commit.0 != raft.commit() {
             self.commit = (raft.commit(), now);
         }
-        let in_time = |since: Time| now < since + longest_wait(raft);
+        let in_time = |since: Time| now < since.max(self.resumed) + longest_wait(raft);
         for &(awaits, since) in self.waiting.values() {
             let may_wait = match awaits {
                 Awaits::Entry(at) => at.index > raft.commit() && in_time(since.max(self.commit.1)),

@@ -6,13 +6,17 @@
 //! description of the broken rule.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 
 use biglock::kv::KvStore;
 use biglock::node::{Job, Leadership, NodeState, Reply, WaiterKind};
 use biglock::raft::{
-    Members, Mismatch, Payload, RegistryAt, Settings, Snapshot, SnapshotHead, WriteId,
+    ClusterId, Log, Members, Mismatch, Payload, RegistryAt, Settings, Snapshot, SnapshotHead,
+    WriteId,
 };
-use biglock::{Entry, Message, NodeId, Position, SessionReply, SessionRequest, Term, Time};
+use biglock::{
+    Entry, LogReader, Message, NodeId, Position, SessionReply, SessionRequest, Term, Time,
+};
 use biglock_spec::invariants::{Input, Invariants, check_election_timer, enforce};
 use biglock_spec::{Reference, Refused};
 use bytes::Bytes;
@@ -21,6 +25,7 @@ use super::Context;
 use super::disk::Disk;
 use super::pairs::Ingredient;
 use super::replicated::{Configurations, SessionModel};
+use super::store::unscrambled;
 
 /// The committed entries and the results, across all nodes.
 #[derive(Default)]
@@ -69,9 +74,7 @@ impl Checks {
         let mut configurations = Configurations::default();
         let (Position { term, index }, time) = (start.last, start.time);
         let members = Payload::Members(start.members.clone());
-        let random = registry
-            .as_ref()
-            .map(|(_, registry)| registry.cluster.0 >> 32);
+        let cluster = registry.as_ref().map(|(_, registry)| registry.cluster);
         let registry = registry.map(|(_, registry)| Payload::Registry(registry.into()));
         for payload in [members].into_iter().chain(registry) {
             let entry = Entry {
@@ -82,15 +85,31 @@ impl Checks {
             configurations.commit(index, &entry);
         }
         let mut invariants = Invariants::default();
-        invariants.committed = Reference::after(start);
+        invariants.committed = Reference::after(unscrambled(&start));
         Checks {
             invariants,
-            session_offset: random.map_or(0, |random| (random + 1) << 20),
+            session_offset: cluster.map_or(0, session_offset),
             configurations,
             sessions: self.sessions.as_ref().map(|_| SessionModel::default()),
             looks_ahead: self.looks_ahead,
             ..Checks::default()
         }
+    }
+
+    /// The same properties for a cluster that is recovered from the `log` of one node. `start` is
+    /// that node's snapshot, with the registry in it.
+    pub(super) fn after_recovery(
+        &self,
+        start: Option<(Snapshot, Option<RegistryAt>)>,
+        log: &Log,
+    ) -> Checks {
+        let restored = start.map(|(start, registry)| self.after_restore(start, registry));
+        let mut checks = restored.unwrap_or_default();
+        checks.session_offset = session_offset(checks.configurations.recover(log));
+        checks.looks_ahead = self.looks_ahead;
+        // The model of the sessions cannot begin with those that are open in the snapshot.
+        checks.sessions = None;
+        checks
     }
 
     /// Checks the start of a node, or its next critical section.
@@ -120,7 +139,10 @@ impl Checks {
         );
         if let Some(snapshot) = raft.snapshot().filter(|_| last != seen.snapshot) {
             seen.snapshot = last;
-            let apart = disk.files().and_then(|files| files.data(snapshot.last));
+            let apart = disk.snapshot_data(snapshot.last).transpose();
+            let apart = apart.unwrap_or_else(|why| {
+                panic!("{} could not restart with its data: {why}", raft.id())
+            });
             let whole = Snapshot {
                 data: apart.unwrap_or_else(|| snapshot.data.clone()),
                 ..snapshot.clone()
@@ -155,7 +177,29 @@ impl Checks {
 
     /// Compares a snapshot of the key-value store with the committed entries.
     pub(super) fn check_snapshot(&mut self, id: NodeId, of: &Snapshot) -> Result<(), Refused> {
-        self.invariants.committed.check(id, of, KvStore::new())
+        let plain = unscrambled(of);
+        self.invariants.committed.check(id, &plain, KvStore::new())
+    }
+
+    /// Checks the entries that a node has asked its storage to keep although a snapshot covers
+    /// them. The node may send them to followers, so they must be the committed ones.
+    pub(super) fn check_kept_entries(&self, id: NodeId, disk: &Disk, kept: RangeInclusive<u64>) {
+        if disk.has_failed() {
+            return;
+        }
+        let found = disk.entries(*kept.start(), *kept.end(), usize::MAX);
+        let found = found.unwrap_or_default();
+        for (index, entry) in kept.clone().zip(&found) {
+            assert!(
+                self.committed(index) == Some(entry),
+                "{id} keeps an overwritten entry on its disk for followers: {index} of {}",
+                entry.term
+            );
+        }
+        assert!(
+            found.len() == kept.clone().count(),
+            "{id} offers followers entries that its disk lacks: {kept:?}"
+        );
     }
 
     /// Checks a job of the apply thread: it must follow in index order.
@@ -269,6 +313,11 @@ impl Checks {
     pub(super) fn last_committed(&self) -> u64 {
         self.invariants.committed.last()
     }
+}
+
+/// What a restored or recovered cluster adds to its session IDs.
+fn session_offset(cluster: ClusterId) -> u64 {
+    ((cluster.0 >> 32) + 1) << 20
 }
 
 impl Context {

@@ -1,16 +1,26 @@
 //! A simulated disk, on which only fsynced data is sure to survive a crash.
+//!
+//! A disk can also pass all accesses on to [the real storage](super::real_disk). Its own contents
+//! then record what that storage has acknowledged, and must return after a crash.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use biglock::raft::{Identity, StorageId};
-use biglock::{Batch, Entries, Entry, LogReader, Outside, Storage, StorageError, Stored, Time};
+use biglock::{
+    Batch, Entries, Entry, LogReader, Outside, Position, SnapshotStore, Storage, StorageError,
+    Stored, Time,
+};
+use bytes::Bytes;
 use fastrand::Rng;
 
 use biglock_spec::snapshot_files::{SnapshotFiles, check_room};
 use biglock_spec::state_disk::StateDisk;
+
+use super::real_disk::RealDisk;
 
 /// The behaviour of a disk from now on.
 #[derive(Clone, Debug)]
@@ -47,6 +57,7 @@ pub struct Disk {
     files: Option<SnapshotFiles>,
     /// The state of the state machine, if that is on the disk, too.
     pub(super) state: Option<StateDisk>,
+    real: Option<Arc<Mutex<RealDisk>>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -82,6 +93,7 @@ impl Disk {
             contents: Arc::new(Mutex::new(contents)),
             files: None,
             state: None,
+            real: None,
         }
     }
 
@@ -89,6 +101,32 @@ impl Disk {
     pub fn with_files(mut self) -> Disk {
         self.files = Some(SnapshotFiles::default());
         self
+    }
+
+    /// Makes the disk use the real storage, which must hold `stored`.
+    pub(super) fn with_real(mut self, real: RealDisk, stored: Stored) -> Disk {
+        self.real = Some(Arc::new(Mutex::new(real)));
+        self.set_stored(stored);
+        self
+    }
+
+    pub(super) fn is_real(&self) -> bool {
+        self.real.is_some()
+    }
+
+    pub(super) fn real(&self) -> Option<MutexGuard<'_, RealDisk>> {
+        let real = self.real.as_ref()?;
+        Some(real.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Records what the real storage has loaded.
+    pub(super) fn set_stored(&self, stored: Stored) {
+        self.contents().stored = stored;
+    }
+
+    /// Records a fault of the real storage's files, because of which the node may stop.
+    pub(super) fn mark_failed(&self) {
+        self.contents().has_failed = true;
     }
 
     /// With the number of a data folder.
@@ -105,6 +143,7 @@ impl Disk {
             contents,
             files: self.files.as_ref().map(SnapshotFiles::copy),
             state: None,
+            real: None,
         }
     }
 
@@ -112,7 +151,8 @@ impl Disk {
     pub(super) fn works(&self) -> Result<(), StorageError> {
         let mut contents = self.contents();
         contents.has_failed |= contents.faults.fails;
-        if contents.faults.fails {
+        // The real storage finds out for itself, in an fsync.
+        if contents.faults.fails && !self.is_real() {
             Err(StorageError::new("the simulated disk fails"))
         } else {
             Ok(())
@@ -130,7 +170,9 @@ impl Disk {
     }
 
     /// From now on a longer snapshot finds no room, also after a restart. `None` removes the limit.
+    /// For the real storage, `room` is the free space for all files, including the log.
     pub(super) fn limit(&self, room: Option<usize>) {
+        self.real().iter().for_each(|real| real.folder.limit(room));
         self.files.iter().for_each(|files| files.limit(room));
         let mut contents = self.contents();
         contents.room = room;
@@ -165,11 +207,12 @@ impl Disk {
         check_room(self.contents().room, length)
     }
 
-    /// Ends failures and damage, while the node is down.
+    /// Ends failures and damage, while the node is down. The real storage's files stay as they are,
+    /// with any damage, and with any data that a failed fsync has left only in the page cache.
     pub(super) fn repair(&self) {
         self.damage_up_to(0, 0);
-        let mut contents = self.contents();
-        (contents.faults.fails, contents.has_failed) = (false, false);
+        self.change(|faults| faults.fails = false);
+        self.contents().has_failed = false;
     }
 
     /// Deletes the files that a storage deletes when it is opened. A partial snapshot may have lost
@@ -188,9 +231,31 @@ impl Disk {
         self.contents().has_failed
     }
 
-    /// The files with the data of snapshots, if it is not in the batches.
+    /// The simulated snapshot files, if this disk has such files.
     pub(super) fn files(&self) -> Option<&SnapshotFiles> {
         self.files.as_ref()
+    }
+
+    /// Whether the data of snapshots is in simulated or real files, instead of in the batches.
+    pub(super) fn has_store(&self) -> bool {
+        self.files.is_some() || self.is_real()
+    }
+
+    /// The snapshot store of the running node, if it has one.
+    pub(super) fn store(&self) -> Option<Arc<dyn SnapshotStore>> {
+        match self.real() {
+            Some(mut real) => real.storage().snapshot_store(),
+            None => Some(Arc::new(self.files.clone()?)),
+        }
+    }
+
+    /// Reads a snapshot's file for a check, which simulated damage does not affect. Returns `None`
+    /// if the disk has no snapshot store.
+    pub(super) fn snapshot_data(&self, last: Position) -> Option<Result<Bytes, StorageError>> {
+        match self.files.as_ref().and_then(|files| files.data(last)) {
+            Some(data) => Some(Ok(data)),
+            None => Some(read_snapshot(&*self.store()?, last)),
+        }
     }
 
     fn contents(&self) -> MutexGuard<'_, Contents> {
@@ -209,7 +274,14 @@ impl Disk {
 
     /// Changes the behaviour.
     pub fn change(&self, change: impl FnOnce(&mut DiskFaults)) {
-        change(&mut self.contents().faults);
+        let mut contents = self.contents();
+        let failed = contents.faults.fails;
+        change(&mut contents.faults);
+        let fails = contents.faults.fails;
+        if let Some(mut real) = self.real().filter(|_| fails != failed) {
+            real.let_fsyncs_fail(fails);
+            contents.has_failed |= fails;
+        }
     }
 
     /// Reads the durable data.
@@ -255,6 +327,17 @@ impl Disk {
     }
 }
 
+/// Reads all data of the snapshot that ends at `last`.
+pub(super) fn read_snapshot(
+    store: &dyn SnapshotStore,
+    last: Position,
+) -> Result<Bytes, StorageError> {
+    let mut data = Vec::new();
+    let read = store.open(last)?.read_to_end(&mut data);
+    read.map_err(|error| StorageError::of_read(&error))?;
+    Ok(data.into())
+}
+
 impl Contents {
     /// Checks a batch as [`DiskStorage`](biglock::DiskStorage) does.
     fn check_fit(&self, batch: &Batch) {
@@ -274,15 +357,11 @@ impl Contents {
         }
     }
 
-    /// Keeps the entries that a reader may need.
+    /// Keeps the entries that a reader may need. Like the real storage, this keeps whatever
+    /// `keep_from` asks for, even entries that do not match the snapshot.
     fn keep_entries(&mut self, batch: &Batch) {
         if let Some(snapshot) = &batch.snapshot {
-            let last = snapshot.last;
-            if self.stored.log.before() < last && !self.stored.log.contains(last) {
-                // A snapshot of another node replaces the whole log.
-                self.entries.clear();
-            }
-            let first = batch.keep_from.unwrap_or(last.index + 1);
+            let first = batch.keep_from.unwrap_or(snapshot.last.index + 1);
             self.entries = self.entries.split_off(&first);
         }
         if let Some(log) = &batch.log {
@@ -295,6 +374,9 @@ impl Contents {
 
 impl LogReader for Disk {
     fn entries(&self, first: u64, last: u64, bytes: usize) -> Result<Entries, StorageError> {
+        if let Some(reader) = self.real().and_then(|mut real| real.storage().log_reader()) {
+            return reader.entries(first, last, bytes);
+        }
         let contents = self.contents();
         if first <= contents.damaged {
             return Err(StorageError::new("these entries are damaged"));
@@ -325,6 +407,11 @@ impl Storage for Disk {
         self.works()
             .inspect_err(|_| self.contents().is_closed = true)?;
         self.check_room(&batch)?;
+        let written = self.real().map(|mut real| real.write(&batch));
+        if let Some(Err(error)) = written {
+            self.contents().has_failed |= self.is_full();
+            return Err(error);
+        }
         self.land(batch);
         Ok(())
     }

@@ -30,6 +30,10 @@ impl Default for WrongChecks {
 impl Sim {
     pub(super) fn happen(&mut self, event: Event) {
         let context = &mut self.context;
+        let machine = event.node().and_then(|id| self.machines.get(&id));
+        if let Some(later) = machine.and_then(|machine| machine.postpone_event(context)) {
+            return context.at(later, event);
+        }
         match event {
             Event::Deliver(message) => {
                 if !context.network.reaches(message.from, message.to) {
@@ -67,7 +71,11 @@ impl Sim {
                 let Some(machine) = alive(&mut self.machines, id, boot) else {
                     return;
                 };
+                if machine.is_at_crash_point(context, &work) {
+                    return self.crash(id);
+                }
                 match work {
+                    NodeEvent::StorageJobs => machine.run_storage_jobs(),
                     NodeEvent::Resumed(number) => machine.resumed(context, number),
                     NodeEvent::Wake => machine.wake(context),
                     NodeEvent::Written => machine.written(context),

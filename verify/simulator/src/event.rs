@@ -40,11 +40,24 @@ pub(super) enum NodeEvent {
     /// It has read or written the next chunk of a snapshot, or entries for a follower, or has
     /// checked its files.
     Transferred,
+    /// The background thread of its real storage runs the jobs that are due.
+    StorageJobs,
     /// The caller of a backup takes its next step.
     BackupContinues(BackupStep),
 }
 
 impl Event {
+    /// The node that handles the event, or `None` if a client does.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        match self {
+            Event::Deliver(message) | Event::Foreign(message) => Some(message.to),
+            Event::Node(id, ..) | Event::ProcessChecked(id, ..) | Event::Request(id, _) => {
+                Some(*id)
+            }
+            Event::Answer(..) | Event::Client(..) => None,
+        }
+    }
+
     /// The node that handles the event, and the event for the diagram of a failure.
     pub(super) fn cause(&self) -> Option<(NodeId, Cause)> {
         let (id, what) = match self {
@@ -60,6 +73,7 @@ impl Event {
             Event::Node(id, _, NodeEvent::Saved) => (id, "has saved a snapshot"),
             Event::Node(id, _, NodeEvent::Transferred) => (id, "ends an access to its files"),
             Event::Node(id, _, NodeEvent::BackupContinues(_)) => (id, "continues a backup"),
+            Event::Node(id, _, NodeEvent::StorageJobs) => (id, "runs the jobs of its storage"),
             Event::Request(id, _) => (id, "gets the request of a client"),
             Event::Answer(..) | Event::Client(..) => return None,
         };

@@ -31,6 +31,8 @@ pub(super) struct Features {
     pub(super) checks_files: bool,
     /// How long a thread waits if it loses its processor.
     pub(super) preemption: Option<Range<Duration>>,
+    /// Whether snapshots of one state differ in their bytes and length.
+    pub(super) scrambles_snapshots: bool,
 }
 
 impl Default for Features {
@@ -46,6 +48,7 @@ impl Default for Features {
             file_time: None,
             checks_files: false,
             preemption: None,
+            scrambles_snapshots: false,
         }
     }
 }

@@ -3,78 +3,106 @@
 
 use biglock::Position;
 use biglock::node::NodeState;
-use biglock::raft::{GaveUp, Role};
+use biglock::raft::{GaveUp, Raft, Role};
 
-use super::Context;
 use super::pairs::Ingredient;
+use super::{Context, Disk};
 
+/// Defines the goals, in groups according to the tests that must reach them.
 macro_rules! goals {
-    ($($name:ident,)*) => {
+    ($($group:ident { $($name:ident,)* })*) => {
         /// A situation.
         #[derive(Clone, Copy, Debug)]
         pub(super) enum Reached {
-            $($name,)*
+            $($($name,)*)*
         }
 
-        const ALL: &[Reached] = &[$(Reached::$name,)*];
+        $(pub(super) const $group: &[Reached] = &[$(Reached::$name,)*];)*
     };
 }
 
 goals! {
-    ApplyPause,
-    BacklogFull,
-    Backup,
-    Bookmarks,
-    ChangeBeforeRegistration,
-    Confirmation,
-    EntriesFromDisk,
-    FailedCommand,
-    ForcedPromotion,
-    ForeignReply,
-    ForeignRequest,
-    FormerMemberRestored,
-    FormerSession,
-    FoundersReplaced,
-    GrowthFromOne,
-    HandOver,
-    HungFiles,
-    JoinerCutOff,
-    JoinerRestarted,
-    LeaderInMajority,
-    LeaderOutsideMajority,
-    LeaderProcessEnded,
-    LeaderRemoved,
-    LeaderWithoutQuorum,
-    Lease,
-    LongCommand,
-    MembersChangeDuringRestore,
-    NoRoomForCaller,
-    NoRoomInWrite,
-    NoRoomToReceive,
-    NoRoomToSave,
-    PartialSnapshotAfterRestart,
-    Preemption,
-    Promotion,
-    ProposalLost,
-    ProposalUnknown,
-    Read,
-    ReadGivenUp,
-    RefusedVote,
-    Replacement,
-    ReusedIdInOldConfiguration,
-    ReusedIdMeetsLaggingNode,
-    ReusedIdRestarted,
-    SecondProgressCheck,
-    SessionExpired,
-    SnapshotInPieces,
-    SnapshotInstalled,
-    SnapshotOnRequest,
-    StopWithCallers,
-    TooManyReads,
-    Truncation,
-    UnreportedWrite,
-    WatchEnds,
-    WrongFolder,
+    GENERAL {
+        ApplyPause,
+        BacklogFull,
+        Backup,
+        Bookmarks,
+        Confirmation,
+        EntriesFromDisk,
+        FailedCommand,
+        ForeignReply,
+        ForeignRequest,
+        FormerMemberRestored,
+        FormerSession,
+        HandOver,
+        HungFiles,
+        LeaderInMajority,
+        LeaderOutsideMajority,
+        LeaderProcessEnded,
+        LeaderRemoved,
+        LeaderWithoutQuorum,
+        Lease,
+        LongCommand,
+        MembersChangeDuringRestore,
+        NoRoomForCaller,
+        NoRoomInWrite,
+        NoRoomToReceive,
+        NoRoomToSave,
+        PartialSnapshotAfterRestart,
+        Preemption,
+        Promotion,
+        ProposalLost,
+        ProposalUnknown,
+        Read,
+        ReadGivenUp,
+        RefusedVote,
+        Replacement,
+        SecondProgressCheck,
+        SessionExpired,
+        SnapshotInPieces,
+        SnapshotInstalled,
+        SnapshotOnRequest,
+        StopWithCallers,
+        TooManyReads,
+        Truncation,
+        UnreportedWrite,
+        WatchEnds,
+        WrongFolder,
+    }
+    PAUSES {
+        PauseOutlastsLease,
+        FaultAfterRoleChange,
+    }
+    GROWTH {
+        ChangeBeforeRegistration,
+        ForcedPromotion,
+        FoundersReplaced,
+        GrowthFromOne,
+        JoinerCutOff,
+        JoinerRestarted,
+        ReusedIdInOldConfiguration,
+        ReusedIdMeetsLaggingNode,
+        ReusedIdRestarted,
+    }
+    REAL_DISKS {
+        CrashInChunk,
+        CrashInJobs,
+        CrashInRegistry,
+        CrashInSnapshot,
+        CrashInSnapshotRecord,
+        CrashInTruncation,
+        CrashInWrite,
+        InterruptedOpening,
+        RecoveredCluster,
+        RestartAfterRepair,
+        SalvageWithLoss,
+        StartOnFullDisk,
+        TornWrite,
+    }
+    DIVERGED_LOGS {
+        LongDivergence,
+        SnapshotCoversOverwrittenEntries,
+    }
 }
 
 /// A set of situations.
@@ -90,10 +118,11 @@ impl Goals {
         self.0 & (1 << goal as u32) != 0
     }
 
-    /// The goals that are not in this set. Omits `SecondProgressCheck`, which is too rare for a
-    /// sample of random runs and has a scripted test instead.
-    pub(super) fn missing(self) -> Vec<Reached> {
-        ALL.iter()
+    /// The goals of `group` that are not in this set. Omits `SecondProgressCheck`, which is too
+    /// rare for a sample of random runs and has a scripted test instead.
+    pub(super) fn missing(self, group: &[Reached]) -> Vec<Reached> {
+        group
+            .iter()
             .copied()
             .filter(|goal| !self.contains(*goal) && !matches!(goal, Reached::SecondProgressCheck))
             .collect()
@@ -123,6 +152,24 @@ impl Context {
             _ => return,
         };
         self.note(ingredient, true);
+    }
+
+    /// Records whether a section has installed a snapshot that matches the log in memory, while the
+    /// disk still has the entries that this log has overwritten. Before the section, the log had
+    /// this `end` and this `commit` index.
+    pub(super) fn note_covered_entries(
+        &mut self,
+        raft: &Raft,
+        disk: &Disk,
+        end: Position,
+        commit: u64,
+    ) {
+        let last = raft.snapshot().map(|snapshot| snapshot.last);
+        if let Some(last) = last.filter(|last| commit < last.index && *last <= end) {
+            let stored = disk.inspect(|stored| stored.log.term_at(last.index));
+            let is_overwritten = stored.is_some_and(|term| term != last.term);
+            self.reaches(Reached::SnapshotCoversOverwrittenEntries, is_overwritten);
+        }
     }
 
     /// Records the situations that the state of a node shows after a section. Before it, its log

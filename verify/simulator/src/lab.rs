@@ -42,6 +42,7 @@ mod log;
 pub mod mixed_faults;
 pub mod narrow_links;
 pub mod network_faults;
+mod one_execution;
 mod retired;
 pub mod rsm;
 mod sample;
@@ -201,6 +202,8 @@ macro_rules! lab_suite {
                 snapshots 3,
                 replacements 3,
                 states_on_disk 70,
+                real_disks 25,
+                diverged_logs 25,
                 two_clusters 2,
                 growth 25,
                 a_faulty_minority 3,

@@ -58,6 +58,7 @@ mod lookahead;
 mod machine;
 mod network;
 mod pairs;
+mod real_disk;
 mod recording;
 mod replicated;
 mod requests;
@@ -65,6 +66,7 @@ mod requests;
 mod restore;
 mod service;
 mod snapshot_threads;
+mod store;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};

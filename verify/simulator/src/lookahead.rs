@@ -164,7 +164,7 @@ impl Machine {
 
     /// Whether the node neither votes nor campaigns until `then`, with and without a restart `now`.
     fn keeps_promise(&self, now: Time, then: Time) -> bool {
-        let restarted = self.load(self.input(now), self.disk.inspect(Stored::clone));
+        let restarted = self.load(self.input(now), self.disk.inspect(Stored::clone), None);
         let running = self.node.as_ref().map(|node| node.shared.raft.clone());
         let at = self.input(then);
         running.into_iter().chain([restarted]).all(|mut raft| {

@@ -6,11 +6,12 @@
 //! threads wake up when the real monitor would wake them.
 
 mod bookmarks;
+mod pauses;
 mod preemption;
+mod real_storage;
 mod turns;
 
 use std::collections::VecDeque;
-use std::io::Read;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,12 +22,10 @@ use biglock::node::{
     Applier, ApplyResult, Completion, EventFinder, Job, NodeState, Resumption, WaiterKind, Work,
 };
 use biglock::raft::{Ballot, Body, Members, ProcessCheck, Settings, StepContext, Write, WriteId};
-use biglock::{
-    Applied, FrozenState, Message, NodeId, RestoreError, StateMachine, Stopped, Storage, Time,
-};
+use biglock::{Message, NodeId, StateMachine, Stopped, Storage, Time};
 use biglock_spec::state_disk::UNSYNCED;
-use bytes::Bytes;
 
+use self::pauses::Pause;
 use self::preemption::Preempted;
 use super::callers::Callers;
 use super::checks::{Awaited, Seen};
@@ -38,6 +37,7 @@ use super::former_member::FormerMember;
 use super::goals::Reached;
 use super::pairs::Ingredient;
 use super::snapshot_threads::FileWork;
+use super::store::SimulatedStore;
 use super::{Context, Event, NodeEvent, between};
 
 /// A machine of the cluster.
@@ -71,6 +71,9 @@ pub(super) struct RunningNode {
     /// The members that the transport knows, and the number of that change.
     members: (u64, Members),
     preempted: Preempted,
+    pause: Pause,
+    /// Whether a [`NodeEvent::StorageJobs`] is planned.
+    has_storage_jobs: bool,
 
     events: EventFinder,
     /// The ballot of the election thread's campaign.
@@ -152,6 +155,7 @@ impl Machine {
         assert!(self.node.is_none(), "{} runs already", self.id);
         self.boot += 1;
         self.foreign_node = None;
+        self.open_real_storage(context);
         self.disk.reopen(&mut context.random);
         let offset = Duration::from_millis(context.random.u64(..1_000_000));
         self.clock = Drifting::new(context.now, offset, drift);
@@ -161,11 +165,13 @@ impl Machine {
             random: context.random.u64(..),
         };
         let stored = stored.expect("it can be read");
-        let mut raft = self.load(at, stored);
+        let partial = self.disk.store().and_then(|store| store.partial());
+        let mut raft = self.load(at, stored, partial);
         let store = KvStore::new();
-        let machine = Box::new(Paced {
+        let machine = Box::new(SimulatedStore {
             store: store.clone(),
             instant: self.apply_time.is_none(),
+            keys: (self.features.scrambles_snapshots).then(|| context.random.fork()),
         });
         let mut disk = Box::new(self.disk.clone());
         let mut machine = self.service.as_ref().map_or(machine as _, |new| new());
@@ -206,6 +212,8 @@ impl Machine {
             callers: Callers::default(),
             members: Default::default(),
             preempted: Preempted::default(),
+            pause: Pause::default(),
+            has_storage_jobs: false,
             ballot: None,
             inbox: VecDeque::new(),
             writing: None,
@@ -228,6 +236,9 @@ impl Machine {
     /// The machine loses power. A write in progress is on the disk as a whole or not at all, and
     /// was not reported.
     pub(super) fn crash(&mut self, context: &mut Context) {
+        if self.disk.is_real() {
+            return self.crash_real_storage(context);
+        }
         if let Some(node) = self.node.take()
             && let Some(writing) = node.writing
             && context.random.bool()
@@ -259,6 +270,9 @@ impl Machine {
             let batch = writing.write.batch;
             let _ = writing.storage.write(&context.outside, batch);
         }
+        if let Some(mut real) = self.disk.real() {
+            real.close();
+        }
     }
 
     /// Runs a critical section for a caller, one of those that end with `take_work`.
@@ -267,7 +281,9 @@ impl Machine {
         context: &mut Context,
         body: impl FnOnce(&mut NodeState, Time) -> T,
     ) -> Option<T> {
-        self.node.as_ref()?;
+        if self.node.is_none() || self.is_paused(context.now) {
+            return None;
+        }
         let (result, work) = self.section(context, |shared, now| {
             let result = body(shared, now);
             (result, shared.take_work())
@@ -365,7 +381,13 @@ impl Machine {
             write,
             job,
         } = writing;
+        let kept = write.batch.keep_from.zip(write.batch.snapshot.as_ref());
+        let kept = kept.map(|(first, snapshot)| first..=snapshot.last.index);
         let result = storage.write(&context.outside, write.batch);
+        if let Some(kept) = kept.filter(|_| result.is_ok()) {
+            context.checks.check_kept_entries(self.id, &self.disk, kept);
+        }
+        self.plan_storage_jobs(context);
         context.note(
             Ingredient::FailedWrite,
             result.is_err() && self.disk.has_failed(),
@@ -432,6 +454,7 @@ impl Machine {
         let woken = |who| NodeState::concerns(who, &before, &after);
         awaited.check_wake_ups(&node.shared, woken);
         context.note_state(&node.shared, end, commit);
+        context.note_covered_entries(&node.shared.raft, &self.disk, end, commit);
         let abandons = !was_paused && node.shared.raft.pauses_snapshots();
         context.note(Ingredient::FullDisk, abandons);
         if context.occurrences.is_some() && (node.is_writing() || node.files.is_busy()) {
@@ -584,36 +607,4 @@ impl RunningNode {
 
 fn has_entries(message: &Message) -> bool {
     matches!(message.body.inner(), Body::AppendEntries { entries, .. } if !entries.is_empty())
-}
-
-/// The store as a state machine, with or without delays.
-struct Paced {
-    store: KvStore,
-    instant: bool,
-}
-
-impl StateMachine for Paced {
-    fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
-        self.store.apply(at, command)
-    }
-
-    fn is_instant(&self) -> bool {
-        self.instant
-    }
-
-    fn snapshot(&mut self) -> Bytes {
-        self.store.snapshot()
-    }
-
-    fn freeze(&mut self) -> Box<dyn FrozenState> {
-        self.store.freeze()
-    }
-
-    fn restore_from(&mut self, snapshot: &mut dyn Read) -> Result<(), RestoreError> {
-        self.store.restore_from(snapshot)
-    }
-
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        self.store.restore(snapshot)
-    }
 }

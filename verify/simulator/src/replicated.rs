@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use biglock::node::Reply;
-use biglock::raft::{Members, Payload, Raft, Registry};
+use biglock::raft::{ClusterId, Log, Members, Payload, Raft, Registry};
 use biglock::{Entry, NodeId, SessionReply, SessionRequest, Time};
 use biglock_spec::invariants::{check_registry, check_voters, enforce, registry_after};
 
@@ -20,6 +20,8 @@ pub(super) struct Configurations {
     time: Time,
     /// The nodes that were promoted by force, which does not wait for their registration.
     pub(super) forced: BTreeSet<NodeId>,
+    /// After a disaster recovery: the index of the entry with the new cluster ID, and that ID.
+    recovery: Option<(u64, ClusterId)>,
 }
 
 fn as_of<T>(all: &BTreeMap<u64, T>, index: u64) -> Option<&T> {
@@ -27,8 +29,27 @@ fn as_of<T>(all: &BTreeMap<u64, T>, index: u64) -> Option<&T> {
 }
 
 impl Configurations {
+    /// Adds the whole log of a recovered node, which nothing can overwrite any more. Returns the
+    /// new cluster ID.
+    pub(super) fn recover(&mut self, log: &Log) -> ClusterId {
+        for (index, entry) in log.iter() {
+            if let Payload::Members(members) = &entry.payload {
+                self.members.insert(index, members.clone());
+            }
+            let new = registry_after(as_of(&self.registries, index), entry);
+            self.registries.extend(new.map(|new| (index, new)));
+        }
+        let last = log.last().index;
+        let cluster = self.registries[&last].cluster;
+        (self.recovery, self.time) = (Some((last, cluster)), log.last_time());
+        cluster
+    }
+
     /// Adds the next committed entry.
     pub(super) fn commit(&mut self, index: u64, entry: &Entry) {
+        if self.recovery.is_some_and(|(last, _)| index <= last) {
+            return;
+        }
         assert!(
             self.time <= entry.time,
             "the log time decreases at entry {index}"
@@ -77,14 +98,25 @@ impl Configurations {
         );
     }
 
+    /// A directory's copy of this registry. In a recovered cluster, the copy has the new cluster ID
+    /// even if the registry is from before the recovery.
+    fn as_stored(&self, registry: Option<&Registry>) -> Option<Registry> {
+        let mut copy = registry?.clone();
+        copy.cluster = self.recovery.map_or(copy.cluster, |(_, cluster)| cluster);
+        Some(copy)
+    }
+
     /// Checks the registry of a node that has restored its snapshot, and the copy in its folder.
     pub(super) fn check_registry(&self, raft: &Raft, disk: &Disk) {
         let (id, commit) = (raft.id(), raft.commit());
-        enforce(check_registry(
-            raft,
-            commit,
-            as_of(&self.registries, commit),
-        ));
+        let known = as_of(&self.registries, commit);
+        // A joiner that restarts while it replays a recovered log continues from its stored copy.
+        let end = raft.log().last().index;
+        let uses_copy = self.recovery.is_some_and(|(last, _)| end < last)
+            && raft.registry() == self.as_stored(as_of(&self.registries, end)).as_ref();
+        if !uses_copy {
+            enforce(check_registry(raft, commit, known));
+        }
         disk.inspect(|stored| {
             if let Some(identity) = stored.identity.as_ref().filter(|_| raft.is_durable()) {
                 let (since, copy) = identity
@@ -99,7 +131,7 @@ impl Configurations {
                     |registry: &Registry| registry.folders.get(&id) == Some(&Some(identity.folder));
                 let is_unbound = copy.is_none() && !right.is_some_and(is_own);
                 assert!(
-                    copy == right || is_unbound,
+                    copy == self.as_stored(right).as_ref() || is_unbound,
                     "the folder of {id} lacks the committed registry"
                 );
             }

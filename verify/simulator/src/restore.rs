@@ -13,6 +13,7 @@ use biglock::{
 };
 
 use super::pairs::Ingredient;
+use super::store::SimulatedStore;
 use super::{Disk, Event, Sim, linearizable};
 
 impl Sim {
@@ -29,13 +30,20 @@ impl Sim {
         let (length, data) = (backup.data.len() as u64, Cursor::new(backup.data.clone()));
         let bytes = Backup::new(backup.last, backup.time, length, Box::new(data));
         let disk = self.disk(first).clone();
+        if let Some(mut real) = disk.real() {
+            let identity = real
+                .open(first)
+                .and_then(|it| it.identity(&self.context.outside));
+            let identity = identity.expect("without faults, an empty directory opens");
+            disk.set_stored(Stored::default().with_identity(identity));
+        }
         let restored = backup::restore_with(bytes, &mut Folder(disk.clone()), first, &options);
         restored.expect("without faults, a backup is restored");
 
         let stored = disk.inspect(Stored::clone);
         let mut start = stored.snapshot.expect("a restore writes a snapshot");
-        if let Some(files) = disk.files() {
-            start.data = files.data(start.last).expect("the snapshot has a file");
+        if let Some(data) = disk.snapshot_data(start.last) {
+            start.data = data.expect("the snapshot has a file");
         }
         let (mut state, _) = self.state_of(backup);
         let (mut restored, registry) = self.state_of(&start);
@@ -59,9 +67,12 @@ impl Sim {
         context.note(Ingredient::Restore, true);
     }
 
-    fn state_of(&self, snapshot: &Snapshot) -> (KvStore, Option<RegistryAt>) {
+    pub(super) fn state_of(&self, snapshot: &Snapshot) -> (KvStore, Option<RegistryAt>) {
         let (store, job) = (KvStore::new(), Job::Restore(snapshot.clone()));
-        let mut applier = Applier::new(store.clone());
+        let mut applier = Applier::new(SimulatedStore {
+            store: store.clone(),
+            ..SimulatedStore::default()
+        });
         let result = applier.run(&self.context.outside, job);
         assert!(matches!(result, ApplyResult::Restored(_)), "{result:?}");
         (store, applier.registry().cloned())
@@ -85,6 +96,6 @@ impl Storage for Folder {
     }
 
     fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
-        Some(Arc::new(self.0.files()?.clone()))
+        self.0.store()
     }
 }

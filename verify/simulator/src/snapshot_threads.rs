@@ -5,11 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use biglock::node::{
-    Applier, ApplyResult, Chunks, FrozenSnapshot, Job, OpenSnapshots, try_read_entries,
+    Applier, ApplyResult, Chunks, FrozenSnapshot, Job, OpenSnapshots, stored_length,
+    try_read_entries,
 };
-use biglock::raft::{EntriesToRead, IncomingChunk, OutgoingChunk, Raft, StepContext};
-use biglock::{Position, SnapshotStore, StorageError, Stored, Time};
-use biglock_spec::snapshot_files::SnapshotFiles;
+use biglock::raft::{
+    EntriesToRead, IncomingChunk, OutgoingChunk, PartialSnapshot, Raft, StepContext,
+};
+use biglock::{NodeId, Position, SnapshotStore, StorageError, Stored, Time};
+use biglock_spec::invariants::enforce;
 
 use super::goals::Reached;
 use super::machine::{Machine, Thread};
@@ -36,6 +39,37 @@ impl FileWork {
     pub(super) fn is_busy(&self) -> bool {
         self.saving.is_some() || !self.transfers.is_empty()
     }
+
+    /// The received chunk that the transfer thread is writing.
+    pub(super) fn storing(&self) -> Option<&IncomingChunk> {
+        match self.transfers.front()? {
+            Transfer::Store(chunk) => Some(chunk),
+            _ => None,
+        }
+    }
+
+    /// Performs the writes that are in progress, without telling the node.
+    pub(super) fn write_unreported(&mut self, store: &dyn SnapshotStore) {
+        if let Some(chunk) = self.storing() {
+            let _ = receive(store, chunk);
+        }
+        if let Some(frozen) = &mut self.saving {
+            let _ = save(store, frozen);
+        }
+    }
+
+    /// Checks the promise of [`SnapshotStore`] that calls for one snapshot never overlap.
+    fn check_no_overlap(&self, id: NodeId) {
+        let saved = self.saving.as_ref().map(|frozen| frozen.head.last);
+        let overlaps = |next: &Transfer| match next {
+            Transfer::Store(chunk) => Some(chunk.so_far.head.last) == saved,
+            _ => false,
+        };
+        assert!(
+            !self.transfers.iter().any(overlaps),
+            "{id} saves and receives a snapshot of one position at the same time"
+        );
+    }
 }
 
 enum Transfer {
@@ -47,7 +81,12 @@ enum Transfer {
 
 impl Machine {
     /// The rules of the node, with the content of its disk.
-    pub(super) fn load(&self, at: StepContext, stored: Stored) -> Raft {
+    pub(super) fn load(
+        &self,
+        at: StepContext,
+        stored: Stored,
+        partial: Option<PartialSnapshot>,
+    ) -> Raft {
         let settings = self.settings.clone();
         let length = stored.snapshot_length.unwrap_or_default();
         let mut raft = Raft::new(at, settings, stored);
@@ -60,8 +99,8 @@ impl Machine {
         if self.features.process_checks {
             raft.allow_process_checks();
         }
-        if let Some(files) = self.disk.files() {
-            raft.store_snapshots(length, files.partial());
+        if self.disk.has_store() {
+            raft.store_snapshots(length, partial);
             if let Some(bytes) = self.features.log_memory {
                 raft.read_log_from_disk();
                 raft.limit_log_memory_to(bytes);
@@ -77,10 +116,12 @@ impl Machine {
         applier: &mut Applier,
         job: Job,
     ) -> ApplyResult {
-        match (job, self.disk.files()) {
-            (Job::RestoreStored(last), Some(files)) => applier.restore_from_store(files, last),
-            (job, _) => applier.run(&context.outside, job),
+        if let Job::RestoreStored(last) = job
+            && let Some(store) = self.disk.store()
+        {
+            return applier.restore_from_store(&*store, last);
         }
+        applier.run(&context.outside, job)
     }
 
     /// A turn of the snapshot thread: see `NodeThreads::snapshot_turn`.
@@ -97,6 +138,7 @@ impl Machine {
         let frozen = self.section(context, |shared, _| shared.take_frozen());
         let node = self.node.as_mut().expect("a node that runs");
         node.files.saving = frozen;
+        node.files.check_no_overlap(self.id);
         self.later(context, NodeEvent::Saved);
         true
     }
@@ -109,12 +151,12 @@ impl Machine {
         let Some(node) = &mut self.node else {
             return;
         };
-        let (Some(mut frozen), Some(files)) = (node.files.saving.take(), self.disk.files()) else {
+        let (Some(mut frozen), Some(store)) = (node.files.saving.take(), self.disk.store()) else {
             return;
         };
         let head = frozen.head.clone();
-        let written = self.usable(files);
-        let written = written.and_then(|files| files.save(&head, &mut |to| frozen.write_to(to)));
+        let written = self.disk.works().and_then(|()| save(&*store, &mut frozen));
+        self.check_snapshot_length(head.last);
         context.reaches(
             Reached::NoRoomToSave,
             written.is_err() && !self.disk.has_failed(),
@@ -133,7 +175,7 @@ impl Machine {
     /// When the transfer thread checks the files next, if it waits for that.
     pub(super) fn file_check_due(&self) -> Option<Time> {
         let node = self.node.as_ref()?;
-        let checks = self.features.checks_files && self.disk.files().is_some();
+        let checks = self.features.checks_files && self.disk.has_store();
         let waits = node.files.transfers.is_empty() && !self.is_blocked(Thread::Transfer);
         (checks && waits && node.shared.stopped().is_none())
             .then(|| node.files.checked + CHECK_INTERVAL)
@@ -168,6 +210,7 @@ impl Machine {
         let node = self.node.as_mut().expect("a node that runs");
         node.files.open.retain(|last, _| sending.contains(last));
         node.files.transfers = all.collect();
+        node.files.check_no_overlap(self.id);
         self.go_on_with_files(context);
         true
     }
@@ -181,7 +224,7 @@ impl Machine {
         let Some(node) = &mut self.node else {
             return;
         };
-        let (Some(next), Some(files)) = (node.files.transfers.pop_front(), self.disk.files())
+        let (Some(next), Some(store)) = (node.files.transfers.pop_front(), self.disk.store())
         else {
             return;
         };
@@ -189,14 +232,17 @@ impl Machine {
             Transfer::Send(chunk) => {
                 let last = chunk.last;
                 node.shared.finish_chunks(now, 1);
-                let is_damaged = files.is_damaged(last);
+                let is_damaged = self
+                    .disk
+                    .files()
+                    .is_some_and(|files| files.is_damaged(last));
                 context.note(Ingredient::DamagedData, is_damaged);
                 if is_damaged {
                     // Damage hits open files, too.
                     node.files.open.remove(&last);
                 }
                 let open = node.files.open.entry(last).or_default();
-                match open.fill_message(files, chunk) {
+                match open.fill_message(&*store, chunk) {
                     Ok(message) => self.send(context, message),
                     Err(error) => self.report(context, Thread::Transfer, move |shared, now| {
                         shared.chunk_unreadable(now, last, error);
@@ -214,15 +260,11 @@ impl Machine {
                     shared.take_work()
                 });
             }
-            Transfer::Store(IncomingChunk { so_far, bytes }) => {
-                let written = self.usable(files).and_then(|files| {
-                    files.receive(&so_far, &bytes)?;
-                    if so_far.received + bytes.len() as u64 >= so_far.head.length {
-                        files.complete(&so_far.head)
-                    } else {
-                        Ok(())
-                    }
-                });
+            Transfer::Store(chunk) => {
+                let written = self.disk.works().and_then(|()| receive(&*store, &chunk));
+                let IncomingChunk { so_far, bytes } = chunk;
+                let length = written.as_ref().ok().copied().flatten();
+                self.check_snapshot_length(so_far.head.last);
                 context.reaches(Reached::SnapshotInPieces, so_far.received > 0);
                 if written.is_err() {
                     context.reaches(Reached::NoRoomToReceive, !self.disk.has_failed());
@@ -233,14 +275,25 @@ impl Machine {
                         .retain(|next| matches!(next, Transfer::Check));
                 }
                 self.report(context, Thread::Transfer, move |shared, now| {
-                    shared.chunk_written(now, &so_far, bytes.len(), written);
+                    shared.chunk_written(now, &so_far, bytes.len(), written.map(drop));
+                    if let Some(length) = length {
+                        shared
+                            .raft
+                            .correct_snapshot_length(so_far.head.last, length);
+                    }
                     shared.take_work()
                 });
             }
-            Transfer::Check => self.report(context, Thread::Transfer, |shared, now| {
-                shared.finish_chunks(now, 1);
-                shared.take_work()
-            }),
+            Transfer::Check => {
+                // For simulated files, the test itself reports a loss.
+                if self.disk.is_real() {
+                    enforce(store.check_files());
+                }
+                self.report(context, Thread::Transfer, |shared, now| {
+                    shared.finish_chunks(now, 1);
+                    shared.take_work()
+                });
+            }
         }
         self.continues(context, Thread::Transfer);
     }
@@ -288,8 +341,36 @@ impl Machine {
         context.at(Time::NEVER, Event::Node(self.id, self.boot, event));
     }
 
-    /// The files, unless the disk fails.
-    fn usable<'a>(&self, files: &'a SnapshotFiles) -> Result<&'a SnapshotFiles, StorageError> {
-        self.disk.works().map(|()| files)
+    /// Checks that a write to the snapshot at `last` has not replaced the file of the node's
+    /// current snapshot by one with another length.
+    fn check_snapshot_length(&self, last: Position) {
+        if let Some(raft) = self.node.as_ref().map(|node| &node.shared.raft)
+            && raft.snapshot().is_some_and(|current| current.last == last)
+            && let Some(Ok(data)) = self.disk.snapshot_data(last)
+        {
+            assert!(
+                raft.snapshot_bytes() == data.len() as u64,
+                "{} has a wrong length for its snapshot, whose file was replaced",
+                self.id
+            );
+        }
     }
+}
+
+/// Writes the node's own snapshot, and returns its length in the store.
+fn save(store: &dyn SnapshotStore, frozen: &mut FrozenSnapshot) -> Result<u64, StorageError> {
+    let head = frozen.head.clone();
+    let written = store.save(&head, &mut |to| frozen.write_to(to))?;
+    Ok(stored_length(store, head.last, written))
+}
+
+/// Writes a received chunk. After the last one, returns the snapshot's length in the store.
+fn receive(store: &dyn SnapshotStore, chunk: &IncomingChunk) -> Result<Option<u64>, StorageError> {
+    let head = &chunk.so_far.head;
+    store.receive(&chunk.so_far, &chunk.bytes)?;
+    if chunk.so_far.received + (chunk.bytes.len() as u64) < head.length {
+        return Ok(None);
+    }
+    store.complete(head)?;
+    Ok(Some(stored_length(store, head.last, head.length)))
 }

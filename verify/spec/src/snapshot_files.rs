@@ -20,6 +20,8 @@ struct Files {
     damaged: u64,
     /// The size in bytes of the largest snapshot that fits on the disk. `None` means no limit.
     room: Option<usize>,
+    /// Whether the first of two snapshots of one position is kept, instead of the second.
+    keeps_first: bool,
 }
 
 /// Fails if a snapshot of this length does not fit.
@@ -39,7 +41,15 @@ impl SnapshotFiles {
 
     /// Adds a complete snapshot.
     pub fn add(&self, last: Position, data: Bytes) {
-        self.files().complete.insert(last, data);
+        let mut files = self.files();
+        if !(files.keeps_first && files.complete.contains_key(&last)) {
+            files.complete.insert(last, data);
+        }
+    }
+
+    /// From now on, keeps the first of two snapshots of one position. A store may keep either.
+    pub fn keep_first(&self) {
+        self.files().keeps_first = true;
     }
 
     /// Makes the snapshots up to `index` unreadable, and all later ones readable. Passing

@@ -118,7 +118,8 @@ pub fn uses_latest_members(raft: &Raft) -> Result<(), Refused> {
 /// Checks that the disk really holds the term, vote and entries that the node treats as durable.
 ///
 /// # Errors
-/// If any of them is missing from the disk.
+/// If any of them is missing from the disk, or if the node has nothing left to write and the disk
+/// still has entries that the node has removed.
 pub fn is_on_disk(raft: &Raft, disk: &Stored) -> Result<(), Refused> {
     let hard_state = raft.hard_state();
     if raft.is_hard_state_durable() && disk.hard_state != hard_state {
@@ -147,6 +148,14 @@ pub fn is_on_disk(raft: &Raft, disk: &Stored) -> Result<(), Refused> {
             break;
         }
         index = first - 1;
+    }
+    let Position { term, index } = disk.log.last();
+    if raft.is_durable() && index > log.last().index {
+        let why = format!(
+            "has nothing to write, and its disk still has entry {index} of {term}: a deleted \
+             entry must not return after a crash (5.3)"
+        );
+        return Err(refused(raft.id(), why));
     }
     Ok(())
 }

@@ -14,6 +14,8 @@ const SEEDS: &[(&str, u64)] = &[
     ("swarm::two_clusters", 20),
     ("swarm::growth", 80),
     ("swarm::a_faulty_minority", 50),
+    ("swarm::real_disks", 200),
+    ("swarm::diverged_logs", swarm::SEEDS),
     ("swarm::safety_holds_under_random_schedules", 10),
     ("holes::the_leaders_disk_stalls", 3),
     ("holes::snapshots_in_many_pieces", 3),

@@ -33,6 +33,7 @@
 //!   reach the candidate or carries no cluster identity.
 
 mod disks;
+mod divergence;
 mod faults;
 mod foreign;
 mod growth;
@@ -42,12 +43,15 @@ mod load;
 mod majority;
 mod minority;
 mod operator;
+mod pauses;
 mod progress;
+mod real_disks;
 mod recovery;
 mod restores;
 mod reuse;
 mod schedules;
 mod setup;
+mod survivor;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -65,7 +69,8 @@ pub use self::schedules::{
 use self::setup::Shared;
 use super::coverage::Coverage;
 use super::failure::run_as;
-use crate::goals::{Goals, Reached};
+use super::one_execution::with_locks;
+use crate::goals::{self, Goals, Reached};
 use crate::machine::Machine;
 use crate::{Sim, between};
 
@@ -91,6 +96,10 @@ enum Focus {
     Schedules,
     /// Has phases of its own: see [`mod@growth`].
     Growth,
+    /// Runs the real storage: see [`mod@real_disks`].
+    RealDisks,
+    /// Has little else than the fault in [`divergence`].
+    DivergedLogs,
 }
 
 impl Focus {
@@ -125,6 +134,17 @@ pub fn states_on_disk(seed: u64) {
     run(seed, Focus::StatesOnDisk);
 }
 
+/// The nodes run the real storage, and crash at any of its file operations. Copies of their
+/// directories are salvaged, and the cluster may be recovered from one, or restored from a backup.
+pub fn real_disks(seed: u64) {
+    run(seed, Focus::RealDisks);
+}
+
+/// Deposed leaders return with long uncommitted logs, during slow writes and snapshots.
+pub fn diverged_logs(seed: u64) {
+    run(seed, Focus::DivergedLogs);
+}
+
 /// The messages of a second cluster arrive, as if its nodes had wrong addresses.
 pub fn two_clusters(seed: u64) {
     run(seed, Focus::TwoClusters);
@@ -148,36 +168,43 @@ pub fn a_faulty_minority(seed: u64) {
     swarm.finish();
 }
 
-/// The swarm tests reach all goals with as many seeds as the default sample has, up to this one.
-/// A run that fails is reported as its own test, with its own seed.
+/// The swarm tests reach all goals with the seeds just before this one. A run that fails is
+/// reported as its own test, with its own seed.
 pub fn goals_are_reached(seed: u64) {
     use Focus::*;
+    let general = [
+        ("swarm::snapshots", Snapshots),
+        ("swarm::replacements", Replacements),
+        ("swarm::leases", Leases),
+        ("swarm::states_on_disk", StatesOnDisk),
+        ("swarm::two_clusters", TwoClusters),
+        ("swarm::safety_holds_under_random_schedules", Schedules),
+    ];
+    reach(goals::GENERAL, &general, seed, SEEDS);
+    for (group, test) in [
+        (goals::PAUSES, ("swarm::leases", Leases)),
+        (goals::GROWTH, ("swarm::growth", Growth)),
+        (goals::REAL_DISKS, ("swarm::real_disks", RealDisks)),
+        (goals::DIVERGED_LOGS, ("swarm::diverged_logs", DivergedLogs)),
+    ] {
+        // Some of these goals occur in only one run in twelve, so a shorter range could miss them.
+        reach(group, &[test], seed, 3 * SEEDS);
+    }
+}
+
+/// Runs the tests with up to `many` seeds, from `last` downwards, until they reach these goals.
+fn reach(group: &[Reached], tests: &[(&'static str, Focus)], last: u64, many: u64) {
     let mut reached = Goals::default();
-    for seed in (0..SEEDS).map(|less| seed.wrapping_sub(less)) {
-        for (name, focus) in [
-            ("swarm::snapshots", Snapshots),
-            ("swarm::replacements", Replacements),
-            ("swarm::leases", Leases),
-            ("swarm::states_on_disk", StatesOnDisk),
-            ("swarm::two_clusters", TwoClusters),
-            ("swarm::safety_holds_under_random_schedules", Schedules),
-            ("swarm::growth", Growth),
-        ] {
+    for seed in (0..many).map(|less| last.wrapping_sub(less)) {
+        for &(name, focus) in tests {
             let known = recent_goals().get(&(seed, focus)).copied();
             reached.add(known.unwrap_or_else(|| run_as(name, seed, |seed| run(seed, focus))));
-            if reached.missing().is_empty() {
+            if reached.missing(group).is_empty() {
                 return;
             }
         }
     }
-    // Only about one run in twelve connects a reused ID to a lagging node, so a few ranges miss it.
-    for seed in (SEEDS..3 * SEEDS).map(|less| seed.wrapping_sub(less)) {
-        reached.add(run_as("swarm::growth", seed, |seed| run(seed, Growth)));
-        if reached.missing().is_empty() {
-            return;
-        }
-    }
-    panic!("no run reaches the goals {:?}", reached.missing());
+    panic!("no run reaches the goals {:?}", reached.missing(group));
 }
 
 /// The goals of the runs of this process whose seeds are near the latest one. A seed repeats its
@@ -210,10 +237,22 @@ pub fn an_old_copy_is_expelled(seed: u64) {
 }
 
 fn run(seed: u64, focus: Focus) -> Goals {
+    let reached = match focus {
+        Focus::RealDisks => with_locks(real_disks::run, seed),
+        Focus::DivergedLogs => divergence::run(seed),
+        _ => run_all_phases(seed, focus),
+    };
+    let mut recent = recent_goals();
+    recent.retain(|(other, _), _| other.wrapping_sub(seed).wrapping_add(SEEDS) <= 2 * SEEDS);
+    recent.insert((seed, focus), reached);
+    reached
+}
+
+fn run_all_phases(seed: u64, focus: Focus) -> Goals {
     let mut swarm = Swarm::new(seed, focus);
     if focus == Focus::Growth {
         swarm.grow();
-        return remember_goals(seed, focus, swarm.finish());
+        return swarm.finish();
     }
     if focus == Focus::TwoClusters || swarm.one_in(2) {
         swarm.sim.run_for(TIMEOUT * 2);
@@ -231,14 +270,7 @@ fn run(seed: u64, focus: Focus) -> Goals {
     }
     swarm.endure_faults();
     swarm.cause_faults(10);
-    remember_goals(seed, focus, swarm.finish())
-}
-
-fn remember_goals(seed: u64, focus: Focus, reached: Goals) -> Goals {
-    let mut recent = recent_goals();
-    recent.retain(|(other, _), _| other.wrapping_sub(seed).wrapping_add(SEEDS) <= 2 * SEEDS);
-    recent.insert((seed, focus), reached);
-    reached
+    swarm.finish()
 }
 
 /// A cluster under test.

@@ -2,12 +2,12 @@
 //! matches the result of replaying the committed entries.
 
 use biglock::Stored;
-use biglock::kv::KvStore;
 use biglock::node::{ApplyResult, NodeState, Responder, Resumption};
 use biglock::raft::{Raft, StepContext};
 
 use super::Machine;
 use crate::goals::Reached;
+use crate::store::SimulatedStore;
 use crate::{Context, Disk};
 
 impl Machine {
@@ -25,7 +25,7 @@ impl Machine {
             self.settings.clone(),
             stored,
         );
-        let mut machine = state.open(KvStore::new(), |_| Ok(()));
+        let mut machine = state.open(SimulatedStore::default(), |_| Ok(()));
         let found = Resumption::find(&context.outside, &mut machine, &mut raft, &mut storage);
         let found = found.unwrap_or_else(|why| panic!("{id} could not restart: {why}"));
         if state.index() <= raft.log().before().index || !raft.knows_members() {

@@ -15,6 +15,10 @@ impl Machine {
     /// Runs every thread that was woken or whose time has come, until all of them wait. Then sets
     /// the timer.
     pub(crate) fn settle(&mut self, context: &mut Context) {
+        let timers_fire = self.node.as_ref().map(|node| node.pause.timers_fire);
+        if let Some(later) = timers_fire.filter(|&at| context.now < at) {
+            return self.arm_for(context, later);
+        }
         // Sometimes the threads have to wait for a processor, and other events happen first.
         if context.random.u8(..16) == 0 {
             let later = context.now + between(&mut context.random, &LAG);

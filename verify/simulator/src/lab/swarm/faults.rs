@@ -41,6 +41,10 @@ pub(super) enum Fault {
     ClockJump,
     EarlyCampaign,
     AnyChange,
+    Pause,
+    AfterRoleChange,
+    CrashPoint,
+    Corrupt,
     Repair,
 }
 
@@ -80,11 +84,32 @@ impl Swarm {
             Backup,
             Misdirect,
             ForeignFolder,
+            Pause,
+            AfterRoleChange,
         ];
+        if self.focus == Focus::RealDisks {
+            // `Corrupt` damages real files instead of `Degrade`. Leave more time for disk faults.
+            kinds.retain(|kind| !matches!(kind, Degrade) && self.one_in(2));
+        }
         kinds.retain(|_| self.focus != Focus::Schedules && self.one_in(3));
         kinds.extend(match self.focus {
             Focus::Nothing | Focus::TwoClusters => &[Isolate][..],
-            Focus::Leases => &[BadLinks, CutLink, Transfer],
+            Focus::Leases => &[BadLinks, CutLink, Transfer, Pause, AfterRoleChange],
+            Focus::RealDisks => &[
+                Restart,
+                CrashPoint,
+                CrashPoint,
+                CrashPoint,
+                Corrupt,
+                Corrupt,
+                Diverge,
+                Diverge,
+                FailDisk,
+                FillDisks,
+                RestartDuringSnapshot,
+                ChangeMembers,
+            ],
+            Focus::DivergedLogs => &[Restart, Transfer],
             Focus::Snapshots => &[
                 Isolate,
                 Snapshot,
@@ -207,6 +232,10 @@ impl Swarm {
             Fault::ClockJump => self.jump_clock(id),
             Fault::EarlyCampaign => self.campaign_early(id),
             Fault::AnyChange => self.request_any_change(id),
+            Fault::Pause => self.pause_process(id),
+            Fault::AfterRoleChange => self.strike_after_role_change(id),
+            Fault::CrashPoint => self.set_crash_point(id),
+            Fault::Corrupt => self.corrupt_leaders_file(),
             Fault::Repair => self.repair(),
         }
     }
@@ -273,40 +302,6 @@ impl Swarm {
                 self.sim.context.note(Ingredient::Replay, arrives);
                 self.sim.context.at(at, Event::Deliver(message));
             }
-        }
-    }
-
-    /// An isolated leader appends entries of every kind, and its successor others in their place.
-    fn diverge(&mut self) {
-        let old = self.any_leader();
-        self.isolate(old);
-        self.append_any(old);
-        let is_next = |sim: &Sim, id| id != old && sim.leads(id) && sim.term(id) > sim.term(old);
-        let next = |sim: &Sim| sim.ids().find(|&id| is_next(sim, id));
-        self.sim.run_until(TIMEOUT * 2, |sim| next(sim).is_some());
-        if let Some(next) = next(&self.sim) {
-            self.sim.run_for(HEARTBEAT);
-            self.append_any(next);
-        }
-        self.sim.heal();
-    }
-
-    /// Lets a leader append up to two commands and a change of the members.
-    fn append_any(&mut self, leader: NodeId) {
-        for _ in 0..self.choose(&[0, 0, 1, 1, 2]) {
-            let payload = self.payload(leader);
-            self.call(leader, Call::Propose(payload));
-        }
-        let (id, address) = (
-            self.any_node(),
-            format!("host {}", self.sim.random().u8(..)),
-        );
-        if self.one_in(2) {
-            drop(self.with_raft(leader, |raft, at| raft.move_member(at, id, &address)))
-        } else {
-            let changes = [Change::AddLearner { id, address }, Change::Demote(id)];
-            let change = self.choose(&changes);
-            self.call(leader, Call::Change(change));
         }
     }
 
@@ -388,7 +383,7 @@ impl Swarm {
     }
 
     /// Lets the leader drop the entries that it has now.
-    fn compact_leaders_log(&mut self) {
+    pub(super) fn compact_leaders_log(&mut self) {
         let leader = self.any_leader();
         // The log on disk reaches back to the snapshot before the latest.
         for _ in 0..2 {

@@ -119,7 +119,7 @@ impl Swarm {
         }
     }
 
-    fn add_voter(&mut self, leader: NodeId, id: NodeId) {
+    pub(super) fn add_voter(&mut self, leader: NodeId, id: NodeId) {
         let address = String::new();
         self.change(Change::AddLearner { id, address });
         self.sim.run_until(HEARTBEAT * 10, |sim| {

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use biglock::raft::{LongMessages, Members, Settings, StorageId};
-use biglock::{Message, NodeId};
+use biglock::{Message, NodeId, Stored};
 
 use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
 use crate::features::Features;
 use crate::machine::Machine;
+use crate::real_disk::RealDisk;
 use crate::{Disk, DiskFaults, Event, Sim};
 
 /// The choices that hold for all nodes of a cluster.
@@ -61,7 +62,10 @@ impl Swarm {
         };
         let is_schedule = focus == Focus::Schedules;
         let leases = focus == Focus::Leases || (!is_schedule && swarm.one_in(4));
-        let needs_identities = matches!(focus, Focus::Replacements | Focus::TwoClusters);
+        let needs_identities = matches!(
+            focus,
+            Focus::Replacements | Focus::TwoClusters | Focus::RealDisks
+        );
         swarm.shared = Shared {
             identities: needs_identities
                 || !swarm.one_in(if focus == Focus::Growth { 3 } else { 4 }),
@@ -107,20 +111,27 @@ impl Swarm {
     }
 
     pub(super) fn new_disk(&mut self) -> Disk {
+        let is_real = self.focus == Focus::RealDisks;
         let mut disk = Disk::new(DiskFaults {
             latency: self.up_to(&[1, 1, 4, 20]),
-            instant: self.one_in(8),
+            instant: !is_real && self.one_in(8),
             ..DiskFaults::default()
         });
         // As the storage in the manual: it has only `load` and `write`.
         if self.shared.simple_storages && self.one_in(3) {
             return disk;
         }
+        if self.shared.states_on_disk && !self.one_in(4) {
+            disk.state = Some(Default::default());
+        }
+        if is_real {
+            return disk.with_real(RealDisk::new(self.sim.random().fork()), Stored::default());
+        }
         if !self.one_in(4) {
             disk = disk.with_files();
         }
-        if self.shared.states_on_disk && !self.one_in(4) {
-            disk.state = Some(Default::default());
+        if let Some(files) = disk.files().filter(|_| self.one_in(2)) {
+            files.keep_first();
         }
         if self.shared.identities {
             disk.with_identity(StorageId(self.sim.random().u64(1..u64::MAX)))
@@ -218,9 +229,15 @@ impl Swarm {
             long_messages: self.shared.long_messages.then_some(long),
             receives_together: self.one_in(2),
             addresses_replies: self.shared.addresses_replies || !self.one_in(3),
-            log_memory: self.choose(&[None, Some(100), Some(500), Some(2000)]),
+            log_memory: match self.focus {
+                Focus::RealDisks | Focus::DivergedLogs => {
+                    self.choose(&[Some(100), Some(100), Some(100), Some(500), None])
+                }
+                _ => self.choose(&[None, Some(100), Some(500), Some(2000)]),
+            },
             apply_pause: Some(Duration::from_millis(self.choose(&[2, 10]))),
             file_time: Some(self.up_to(&[1, 8, 40])),
+            scrambles_snapshots: true,
             checks_files: !self.one_in(4),
             preemption: (!self.one_in(4) && !self.faults_last).then(|| self.up_to(&[1, 5, 25])),
         }
