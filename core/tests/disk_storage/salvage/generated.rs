@@ -171,7 +171,7 @@ fn with_damage_a_prefix_of_a_former_log_is_kept_and_the_loss_is_reported() {
         let last = stored.log.last();
         assert!(
             history.logs.iter().any(|log| is_prefix(&stored, log)),
-            "{stored:?}"
+            "salvaging gives a log that the node never held: {stored:?}"
         );
         assert!(report.kept == last.index && !report.damage.is_empty());
         // If all records are intact, they show whether anything is lost.
