@@ -25,7 +25,17 @@ pub(crate) fn migrate(
     id: NodeId,
     last: Option<&LastWrites>,
 ) -> Result<Option<String>, StorageError> {
-    migration::run(shared, id, |file| database::read(file, id, last))
+    // If the database's deletion was lost, `last` counts the writes to the newer log. The database
+    // lacks those writes, but that is no damage as long as the log has them.
+    let read_superseded = |file: &std::path::Path| {
+        let acknowledged = last?.acknowledged;
+        let old = database::read(file, id, None).ok()?;
+        let written = migration::newer_write(shared, id, &old).ok()??;
+        (written >= acknowledged).then_some(old)
+    };
+    migration::run(shared, id, |file| {
+        database::read(file, id, last).or_else(|error| read_superseded(file).ok_or(error))
+    })
 }
 
 /// Fails if the directory contains a redb database, which this build cannot read.

@@ -53,12 +53,9 @@ pub(super) fn run(
     }
     let database = folder.path(DATABASE);
     let old = read(&database)?;
-    let changes = changes(&old.stored);
-    let segments = segment::list(folder)?;
-    let log_is_newer = segments.first().is_some_and(|first| *first > old.writes)
-        && recovery::read(shared, &segments, id)?.state.now.writes
-            > old.writes + changes.len() as u64;
+    let log_is_newer = newer_write(shared, id, &old)?.is_some();
     if !log_is_newer {
+        let (changes, segments) = (changes(&old.stored), segment::list(folder)?);
         if let Some(snapshot) = &old.stored.snapshot {
             Snapshots::new(shared).put(snapshot)?;
         }
@@ -79,6 +76,21 @@ pub(super) fn run(
     let removed = folder.remove(DATABASE).and_then(|()| folder.sync());
     removed.map_err(unwritable(&database))?;
     Ok(old.dropped.filter(|_| !log_is_newer))
+}
+
+/// The number of the log's last write, if that write came after the migration of `old`.
+pub(super) fn newer_write(
+    shared: &Shared,
+    id: NodeId,
+    old: &OldContents,
+) -> Result<Option<u64>, StorageError> {
+    let segments = segment::list(&*shared.folder)?;
+    if segments.first().is_none_or(|first| *first <= old.writes) {
+        return Ok(None);
+    }
+    let writes = recovery::read(shared, &segments, id)?.state.now.writes;
+    let migrated = old.writes + changes(&old.stored).len() as u64;
+    Ok((writes > migrated).then_some(writes))
 }
 
 /// The initial state of the new segment: everything in the database except the log entries.

@@ -1,13 +1,16 @@
 //! The move of a whole folder.
 
+use std::fs;
+
 use biglock_doubles::data_folder::{load, open, snapshot, state, write};
 use biglock_lock::Outside;
 use biglock_raft::{Members, Stored};
 
 use super::crashes::life;
-use super::{FILE, filled, old};
+use super::{FILE, filled, old, refused};
 
 use crate::Storage;
+use crate::disk::log::write_numbers;
 use crate::disk::tests::{NODE, entries, vote};
 
 #[test]
@@ -37,6 +40,37 @@ fn everything_in_the_database_moves() {
         storage = open(folder.path(), 1);
         assert_eq!(load(&mut storage), expected, "after write {number}");
     }
+}
+
+/// If the directory fsync after the deletion failed, a power failure can bring the database back.
+#[test]
+fn a_database_that_reappears_does_not_block_the_newer_log() {
+    let folder = filled();
+    let path = folder.path().join(FILE);
+    let database = fs::read(&path).unwrap();
+    let mut storage = open(folder.path(), 1);
+    write(&mut storage, &vote(9).with_log(6, entries(9, 2, 10)));
+    let expected = load(&mut storage);
+    drop(storage);
+
+    fs::write(&path, database).unwrap();
+    assert_eq!(load(&mut open(folder.path(), 1)), expected);
+    assert!(!path.exists());
+}
+
+/// The migrated log has a write with the same number as the lost one, but not its vote.
+#[test]
+fn an_interrupted_migration_does_not_hide_a_lost_write_of_the_database() {
+    let folder = filled();
+    let [path, numbers] = [FILE, write_numbers::FILE].map(|name| folder.path().join(name));
+    let [database, last] = [&path, &numbers].map(|file| fs::read(file).unwrap());
+    drop(open(folder.path(), 1));
+    fs::write(&path, &database).unwrap();
+    fs::write(&numbers, last).unwrap();
+
+    old(folder.path(), 1).write(&vote(9)).unwrap();
+    fs::write(&path, database).unwrap();
+    refused(folder.path(), &["was acknowledged"]);
 }
 
 #[test]
