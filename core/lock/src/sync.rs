@@ -41,7 +41,10 @@ pub use {
 #[cfg(biglock_loom)]
 #[doc(hidden)]
 pub use {
-    imp::{Gap, set_expiry_hook, set_gap_hook, set_spawn_filter, set_stand_in, sleepers_woken},
+    imp::{
+        Gap, run_once, set_expiry_hook, set_gap_hook, set_spawn_filter, set_stand_in,
+        sleepers_woken,
+    },
     parking::{after_unlock, without_switch},
 };
 #[cfg(biglock_loom)]

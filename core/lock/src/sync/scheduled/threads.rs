@@ -37,6 +37,29 @@ pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<Joi
     Ok(JoinHandle(Some(builder.spawn(body)?)))
 }
 
+/// Runs `body` in a single execution, without a search. This lets a long single-threaded test, such
+/// as a simulation, use locks.
+pub fn run_once(body: impl FnOnce() + Clone + Send + Sync + 'static) {
+    let mut builder = loom::model::Builder::new();
+    // Loom counts each use of a lock as a branch.
+    builder.max_branches = 1 << 20;
+    builder.expect_explicit_explore = true;
+    // Ignore the `LOOM_*` environment variables.
+    (builder.max_permutations, builder.max_duration) = (None, None);
+    (builder.checkpoint_file, builder.location, builder.log) = (None, false, false);
+    builder.check(move || {
+        crate::sync::begin_execution();
+        // The stack of loom's first thread is small, and cannot be configured.
+        let spawned = thread::Builder::new()
+            .stack_size(8 * STACK)
+            .spawn(body.clone());
+        spawned
+            .expect("loom starts a thread")
+            .join()
+            .expect(POISONED);
+    });
+}
+
 /// A spawned thread that must be joined. The handle is empty if `set_spawn_filter` kept the thread
 /// from starting.
 pub struct JoinHandle(Option<thread::JoinHandle<()>>);
