@@ -108,9 +108,12 @@ impl Swarm {
 
     /// Whether another node lags so far that it could take the successor `id` for its predecessor.
     fn is_confused_with(&self, id: NodeId, former: Predecessor) -> bool {
-        // Offline nodes do not campaign, and neither do successors that are still catching up.
+        // This includes other successors. Once one has its predecessor's removal, it may campaign
+        // like any node that does not know its removal to be committed.
         self.sim.ids().any(|other| {
-            other != id && self.may_promote(other) && !self.has_stored(other, former.distinct_from)
+            other != id
+                && !self.fleet.offline.contains(&other)
+                && !self.has_stored(other, former.distinct_from)
         })
     }
 
