@@ -302,7 +302,10 @@ impl Swarm {
         // The checks crash and shut down nodes, and no check follows on that.
         let occurrences = self.sim.context.occurrences.take();
         self.check_service(leader);
-        Coverage::record(occurrences.unwrap_or_default().pairs);
+        // These tests restore no backups, so no number of their runs could cover all pairs.
+        if !matches!(self.focus, Focus::Growth | Focus::DivergedLogs) {
+            Coverage::record(occurrences.unwrap_or_default().pairs);
+        }
         self.sim.context.reached
     }
 
