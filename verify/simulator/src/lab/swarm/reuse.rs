@@ -14,7 +14,7 @@
 //! These decisions use only the committed entries and the disks, never the guards under test.
 
 use biglock::raft::{Body, Members, Payload, Raft, Registry};
-use biglock::{NodeId, Position};
+use biglock::{NodeId, Position, Term};
 use biglock_spec::invariants::registry_after;
 
 use super::growth::ready_leader;
@@ -34,6 +34,8 @@ pub(super) struct Predecessor {
     voted_unregistered: bool,
     /// Whether it was such a voter after a promotion, and not only as an initial member.
     promoted_unregistered: bool,
+    /// The latest term in which a predecessor has requested votes.
+    campaigned_in: Term,
 }
 
 impl Swarm {
@@ -68,7 +70,22 @@ impl Swarm {
 
     /// Replays the committed entries. A successor without an identity cannot use the registry.
     fn predecessor(&self, id: NodeId, successor_has_identity: bool) -> Predecessor {
+        let sent = self
+            .sim
+            .context
+            .sent
+            .iter()
+            .flatten()
+            .map(|(_, message)| message);
+        let requests =
+            sent.filter(|it| it.from == id && matches!(it.body.inner(), Body::RequestVote { .. }));
+        let earlier = self.fleet.predecessors.get(&id).map(|it| it.campaigned_in);
         let mut former = Predecessor {
+            campaigned_in: requests
+                .map(|it| it.term)
+                .chain(earlier)
+                .max()
+                .unwrap_or_default(),
             replaced_at: self.sim.last_committed(),
             ..Predecessor::default()
         };
@@ -126,7 +143,14 @@ impl Swarm {
         // An on-disk state machine can take such a snapshot right after the restart.
         let may_get_one =
             self.sim.disk(id).state.is_some() || self.sim.ids().any(has_early_snapshot);
-        former.promoted_unregistered || (former.voted_unregistered && may_get_one)
+        // A node campaigns until it knows that its removal is committed, even if that removal was
+        // its predecessor's. It does not count its own vote then, but it could count votes
+        // that were granted to the predecessor in the same term.
+        let may_repeat_campaign =
+            self.sim.disk(id).inspect(|it| it.hard_state.term) < former.campaigned_in;
+        may_repeat_campaign
+            || former.promoted_unregistered
+            || (former.voted_unregistered && may_get_one)
     }
 
     /// False for a node that may never start again, which the cluster must not need as a voter.
