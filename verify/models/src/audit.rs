@@ -57,7 +57,7 @@ pub struct Check {
     pub property: &'static str,
     /// Which runs include it.
     pub size: Size,
-    /// The rules of the lock that it checks: their ids in `verify/data/rules.json`.
+    /// The rules of the lock that it checks: their ids in `verify/report/data/rules.json`.
     pub checks: &'static [&'static str],
     /// The maximum number of preemptions in loom, if there is one.
     pub bound: Option<usize>,

@@ -42,7 +42,7 @@ pub(super) fn by_rule(rows: &[ModelRow], scope: &Scope) -> Markup {
         @if !entries.is_empty() {
             h2 id="rules" { "Results by rule" }
             p {
-                (markdown(&rules::summary(&entries), true)) ". The file " code { "verify/data/rules.json" } " defines \
+                (markdown(&rules::summary(&entries), true)) ". The file " code { "verify/report/data/rules.json" } " defines \
                     the rules, and each model declares which ones it checks. The numbers are from \
                     this run. Tests and planted bugs run separately: " code { "cargo test" } ", " code { "cargo verify bugs" } "."
             }

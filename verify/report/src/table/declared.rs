@@ -68,6 +68,6 @@ pub struct Declared {
     pub size: Size,
     /// Its row of the summary.
     pub topic: Topic,
-    /// The rules that it checks: their ids in `verify/data/rules.json`.
+    /// The rules that it checks: their ids in `verify/report/data/rules.json`.
     pub rules: &'static [&'static str],
 }
