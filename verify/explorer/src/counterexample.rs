@@ -3,7 +3,7 @@
 use biglock::raft::{Payload, Role};
 use biglock_verify_report::diagram::{Cause, Diagram, Hop, Journey, Sent, Story};
 
-use super::canonical_name::{FIRST_NODE, MAX_NODES};
+use super::canonical_name::{FIRST_NODE, is_node};
 use super::event::{Action, Event};
 use super::interner::Cache;
 use super::machine::Machine;
@@ -95,18 +95,28 @@ fn without_receiver(text: &str, to: biglock::NodeId) -> String {
     rename(&text.replacen(&format!(" to {to}"), "", 1))
 }
 
-/// Replaces the explorer's node IDs (101, 102, ...) in `text` with 1, 2, and so on. Terms and
-/// indexes never get that large, so they are not affected.
+/// The text that precedes the number in the `Display` and `Debug` output of a `NodeId`.
+const BEFORE_ID: [&str; 2] = ["node ", "NodeId("];
+/// The text that precedes a `Members` value in the specification's messages. Such a value is
+/// displayed with bare numbers, as in `101, 102 (learner), 103`.
+const BEFORE_MEMBERS: [&str; 2] = ["the members ", "log and snapshot are "];
+const BETWEEN_MEMBERS: [&str; 2] = [", ", " (learner), "];
+
+/// Replaces the explorer's node IDs (101, 102, ...) in `text` with 1, 2, and so on. A node ID is
+/// recognised by the text before it, so terms, indexes and other numbers are not affected.
 pub fn rename(text: &str) -> String {
     let is_digit = |letter: char| letter.is_ascii_digit();
     let mut renamed = String::new();
     let mut rest = text;
+    let mut is_member = false;
     while let Some(at) = rest.find(is_digit) {
         let (before, number) = rest.split_at(at);
         let (number, after) =
             number.split_at(number.find(|c| !is_digit(c)).unwrap_or(number.len()));
-        let nodes = FIRST_NODE..FIRST_NODE + MAX_NODES as u64;
-        let id = number.parse().ok().filter(|id| nodes.contains(id));
+        let follows = |texts: &[&str]| texts.iter().any(|text| before.ends_with(text));
+        is_member = follows(&BEFORE_MEMBERS) || is_member && BETWEEN_MEMBERS.contains(&before);
+        let is_id = is_member || follows(&BEFORE_ID);
+        let id = number.parse().ok().filter(|&id| is_id && is_node(id));
         renamed += before;
         renamed += &id.map_or(number.into(), |id| (id - FIRST_NODE + 1).to_string());
         rest = after;
@@ -119,6 +129,20 @@ fn the_nodes_are_called_1_2_3_wherever_they_are_named() {
     let text = "node 101 of NodeId(102) uses the members 101, 103 and entry 10 of term 1, 1011 ms";
     let renamed = "node 1 of NodeId(2) uses the members 1, 3 and entry 10 of term 1, 1011 ms";
     assert_eq!(rename(text), renamed);
+    let text = "the latest in its log and snapshot are 101, 102 (learner), 103 (section 6)";
+    let renamed = "the latest in its log and snapshot are 1, 2 (learner), 3 (section 6)";
+    assert_eq!(rename(text), renamed);
+}
+
+#[test]
+fn other_numbers_in_the_range_of_node_ids_are_not_renamed() {
+    for text in [
+        "entry 102 of term 101, Term(103), log [..101 102 103x] (log.rs:104)",
+        "node 7, 101 entries",
+        "the members 7, 8 and the entries 101, 102",
+    ] {
+        assert_eq!(rename(text), text);
+    }
 }
 
 /// The parts of a node's state that a diagram shows, as (label, value) pairs.

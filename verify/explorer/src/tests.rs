@@ -121,6 +121,48 @@ fn the_way_to_a_broken_law_is_drawn_with_every_message_on_it() {
     );
 }
 
+/// Two nodes whose logs have these lengths, with all entries from `term`.
+fn with_logs(term: u8, lengths: [usize; 2]) -> &'static Order {
+    let logs = lengths.map(|length| &*vec![First::Noop(term.into()); length].leak());
+    Box::leak(Box::new(Order {
+        start: logs.to_vec().leak(),
+        committed: 1,
+        bounds: Bounds {
+            terms: term + 2,
+            campaigns: 2,
+            ..Bounds::default()
+        },
+        ..Order::of(2)
+    }))
+}
+
+#[test]
+fn the_counts_are_the_same_if_terms_or_indexes_equal_node_ids() {
+    for behind in [0, 1] {
+        let explore = |term, entries| {
+            counts(&search(
+                with_logs(term, [entries, entries - behind]),
+                1,
+                |_| (),
+            ))
+        };
+        assert_eq!(explore(100, 2), explore(10, 2));
+        assert_eq!(explore(1, 101), explore(1, 10));
+    }
+}
+
+#[test]
+fn a_diagram_shows_terms_and_indexes_that_equal_node_ids() {
+    let found = search_for(with_logs(100, [101, 101]), "a leader", 1, |_| ());
+    let diagram = found.reached.expect("a node is elected");
+    check_layout(&diagram);
+    let story = format!("{:?}", diagram.story);
+    for text in ["RequestVote of term 101", "100 101]", ": 102 to 102"] {
+        assert!(story.contains(text), "no `{text}` in {story}");
+    }
+    assert!(!story.contains("node 10"), "{story}");
+}
+
 /// Runs a cluster with pre-votes, votes, entries and replies. Its nodes have the ids in `to`.
 /// Returns the names of all values under the renaming `back`.
 fn story(to: &Renaming, back: &Renaming) -> Vec<u128> {

@@ -1,15 +1,15 @@
 //! Rejects values whose state hash (*fingerprint*) could equal that of a different state.
 //!
-//! The hasher sees numbers but not their types, so it could make two mistakes. It could take a list
-//! of node IDs for a set, and ignore the list's order. It could also take term 101 for node 101,
-//! and change the term when it permutes the node IDs. Either mistake would merge different states
-//! and silently leave the search incomplete. This module detects both cases in the derived `Debug`
+//! The hasher sees only primitive values, so it could make two mistakes. It could take a list of
+//! node IDs for a set, and ignore the list's order. It could also take a new `i64` field for a node
+//! ID, and change it when it permutes the node IDs. Either mistake would merge different states and
+//! silently leave the search incomplete. This module detects both cases in the derived `Debug`
 //! output, which shows the types even of private fields.
 
 use std::fmt::Debug;
 use std::hash::Hash;
 
-use super::{FIRST_NODE, Recording};
+use super::Recording;
 
 /// The prefix of a node ID in `Debug` output.
 const NODE_ID: &str = "NodeId(";
@@ -37,8 +37,8 @@ pub(crate) fn assert_unambiguous(value: &(impl Hash + Debug)) {
     let taken_for_ids = (0..recording.0.len()).filter(|&at| recording.is_node(at));
     assert!(
         taken_for_ids.count() <= text.matches(NODE_ID).count(),
-        "the fingerprint mistakes a number for a node ID, so the search could miss states: keep \
-         terms, indexes and counters below {FIRST_NODE} in {text}"
+        "the fingerprint mistakes a number for a node ID, so the search could miss states: use \
+         a type other than `i64` for it in {text}"
     );
 }
 
@@ -52,7 +52,7 @@ mod tests {
 
     use biglock::{NodeId, Term};
 
-    use super::super::{IDENTITY, names};
+    use super::super::{FIRST_NODE, IDENTITY, names};
     use super::*;
 
     const A: NodeId = NodeId(FIRST_NODE);
@@ -81,9 +81,16 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "mistakes a number for a node ID")]
-    fn a_term_in_the_range_of_node_ids_is_rejected_because_it_is_renamed() {
-        let swapped = names(&Term(A.0), &[[1, 0, 2, 3, 4]]);
-        assert_eq!(swapped, names(&Term(B.0), &[IDENTITY]));
+    fn an_i64_in_the_range_of_node_ids_is_rejected_because_it_is_renamed() {
+        let (a, b) = (A.0.cast_signed(), B.0.cast_signed());
+        assert_eq!(names(&a, &[[1, 0, 2, 3, 4]]), names(&b, &[IDENTITY]));
+        assert_unambiguous(&(B, a));
+    }
+
+    #[test]
+    fn a_term_in_the_range_of_node_ids_is_accepted_because_it_is_not_renamed() {
+        let swapped = names(&(A, Term(A.0)), &[[1, 0, 2, 3, 4]]);
+        assert_eq!(swapped, names(&(B, Term(A.0)), &[IDENTITY]));
         assert_unambiguous(&(B, Term(A.0)));
     }
 
@@ -94,7 +101,7 @@ mod tests {
             names(&numbered(A, B), &[IDENTITY]),
             names(&numbered(B, A), &[IDENTITY])
         );
-        let map = BTreeMap::from([(A, Term(FIRST_NODE - 1))]);
+        let map = BTreeMap::from([(A, Term(A.0))]);
         assert_unambiguous(&(BTreeSet::from([A, B]), map, numbered(B, A)));
     }
 }
