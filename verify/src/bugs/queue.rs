@@ -10,6 +10,14 @@ use std::sync::{Mutex, PoisonError};
 
 use biglock_verify_report::catalogue::{Bug, Check};
 
+/// Each worker starts with a full build, which uses all cores and gigabytes of disk space.
+const MAX_DEFAULT_WORKERS: usize = 8;
+
+/// Returns the number of workers. `jobs` is the value of `--jobs`, if it was given.
+pub(crate) fn worker_count(jobs: Option<usize>, cores: usize) -> usize {
+    jobs.unwrap_or(cores.min(MAX_DEFAULT_WORKERS))
+}
+
 /// The indexes of the bugs that no copy has taken.
 pub(crate) struct Queue(Mutex<VecDeque<usize>>);
 
@@ -49,6 +57,13 @@ mod tests {
     use biglock_verify_report::catalogue;
 
     use super::*;
+
+    #[test]
+    fn only_the_default_number_of_workers_is_capped() {
+        assert_eq!(worker_count(None, 2), 2);
+        assert_eq!(worker_count(None, 64), 8);
+        assert_eq!(worker_count(Some(32), 64), 32);
+    }
 
     #[test]
     fn two_copies_take_each_bug_once_and_share_at_most_one_build() {

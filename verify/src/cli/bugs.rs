@@ -5,10 +5,10 @@ use biglock_verify_report::diagram::Diagram;
 use biglock_verify_report::html::Scope;
 use biglock_verify_report::options::Options;
 use biglock_verify_report::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
-use biglock_verify_report::workers::spread_in_order;
+use biglock_verify_report::workers::{cores, spread_in_order};
 
 use crate::bugs::plant::SourceCopy;
-use crate::bugs::queue::Queue;
+use crate::bugs::queue::{Queue, worker_count};
 
 use super::context::{print_list, print_report, root, scope, typed};
 use super::jobs::JOBS;
@@ -103,7 +103,7 @@ pub(super) fn run(
         return Ok(true);
     }
     let report = options.begin_report(&typed())?;
-    let at_once = options.at_once().min(bugs.len());
+    let at_once = worker_count(options.jobs, cores()).min(bugs.len());
     let copies: Vec<SourceCopy> = (0..at_once)
         .map(|slot| SourceCopy::new(root(), slot, blank))
         .collect::<Result<_, _>>()

@@ -44,11 +44,10 @@ impl SourceCopy {
 
     /// Runs a simulated test with more seeds than it has as an ordinary test.
     fn run_seeds(&self, name: &str, row: &mut BugRow) -> Result<(), String> {
-        if let Some(errors) = self.build()? {
-            return Err(format!("it does not compile:\n{errors}"));
-        }
+        let built = self.build()?;
+        let program = built.map_err(|errors| format!("it does not compile:\n{errors}"))?;
         let seeds = format!("1-{SEEDS}");
-        let status = Command::new(self.program())
+        let status = Command::new(program)
             .args(["--seeds", &seeds, name, "--exact"])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
