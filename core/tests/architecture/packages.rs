@@ -146,3 +146,24 @@ fn no_package_compiles_a_file_of_another() {
         }
     }
 }
+
+/// `cargo vendor` copies each package separately, so a path that leaves the package breaks.
+#[test]
+fn code_that_users_compile_embeds_only_files_of_its_own_package() {
+    let embeds_foreign_file = |(path, source): &(String, String)| {
+        let file = root().join(path);
+        let calls = ["str", "bytes"].map(|kind| format!("include_{kind}!("));
+        let arguments = calls.iter().flat_map(|call| source.split(call).skip(1));
+        let mut embedded = arguments.filter_map(|rest| rest.split('"').nth(1));
+        embedded.any(|name| package_of(&file.with_file_name(name)) != package_of(&file))
+    };
+    let files = sources().filter(embeds_foreign_file).map(|(path, _)| path);
+    let exceptions = [
+        "benches/tests/instruments/overview.rs",
+        // The `user-checks` feature does not depend on this package.
+        "core/small/tests/loom/source.rs",
+        // It embeds the manual only for doctests.
+        "net-udp/src/lib.rs",
+    ];
+    assert_eq!(Vec::from_iter(files), exceptions);
+}

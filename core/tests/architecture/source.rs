@@ -63,6 +63,10 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
+/// The top-level directories to search. A clone may have others, such as the output of
+/// `cargo vendor`.
+const DIRECTORIES: [&str; 6] = [".ci", "benches", "core", "docs", "net-udp", "verify"];
+
 /// The files and folders of the repository, by their paths from the root. A folder ends with `/`.
 fn repository_paths() -> Vec<String> {
     let (mut paths, mut folders) = (Vec::new(), vec![String::new()]);
@@ -76,6 +80,9 @@ fn repository_paths() -> Vec<String> {
             }
             let mut path = format!("{folder}{name}");
             if entry.file_type().expect("a type").is_dir() {
+                if folder.is_empty() && !DIRECTORIES.contains(&name.as_str()) {
+                    continue;
+                }
                 path.push('/');
                 folders.push(path.clone());
             }

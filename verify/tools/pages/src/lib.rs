@@ -14,6 +14,12 @@ pub use page::{Mention, Page};
 /// The hidden names that belong to the repository. Editors and file managers leave others.
 const HIDDEN: [&str; 5] = [".cargo", ".ci", ".config", ".gitattributes", ".gitignore"];
 
+/// The top-level directories to search. A clone may have others, such as the output of
+/// `cargo vendor`.
+const DIRECTORIES: [&str; 8] = [
+    ".cargo", ".ci", ".config", "benches", "core", "docs", "net-udp", "verify",
+];
+
 /// The directory of the repository.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
@@ -40,6 +46,9 @@ fn paths() -> Vec<String> {
                 continue;
             }
             if entry.file_type().expect("a type").is_dir() {
+                if folder.is_empty() && !DIRECTORIES.contains(&name.as_str()) {
+                    continue;
+                }
                 folders.push(format!("{folder}{name}/"));
             }
             paths.push(format!("{folder}{name}"));
