@@ -1,20 +1,21 @@
 //! The tables that compare the times of Biglock with those of other libraries.
 
+mod busy_cores;
+
 use std::path::Path;
 use std::process::ExitCode;
-use std::thread::available_parallelism;
 
 use biglock_benches::election::Rejected;
 use biglock_benches::support::disk::memory_note;
-use biglock_benches::support::load::{Load, Ticks, occupy_processors};
+use biglock_benches::support::load::{Load, Ticks};
 use biglock_benches::support::nodes::Store;
 use biglock_benches::support::plausibility::{Bound, no_ratio};
-use biglock_benches::support::statistics::{Turns, p99};
+use biglock_benches::support::statistics::Turns;
 use biglock_benches::support::table::{Table, micros, number, ratio};
 use biglock_benches::{exit_status, has_flag, sample_count};
 
 use crate::comparison::{Comparison, Start};
-use crate::election_times::{ElectionTimes, latencies, layers};
+use crate::election_times::{ElectionTimes, layers};
 use crate::{biglock, raft_rs};
 
 /// The number of elections in each row.
@@ -112,20 +113,32 @@ fn end_and_unit(elections: usize) -> String {
     format!("until a majority knows the leader; microseconds, medians of {elections}")
 }
 
-/// Measures and prints the tables of the target `raft_rs`.
+/// Measures and prints the tables of the target `raft_rs`: the parts that the command line names,
+/// or all if it names none.
 pub fn beside_raft_rs(scratch: &Path) -> ExitCode {
     if has_flag("--list") {
         return ExitCode::SUCCESS;
     }
     let (begin, mut failed) = (Ticks::now(), 0);
     let table = Table::new("", 31).numbers(["raft-rs", "Biglock", "ratio", "paired"], 8);
-    let mut rows = elections(&table, scratch, &mut failed);
-    print!("{}", memory_note(scratch));
-    rows.extend(split(scratch, &mut failed));
-    rows.extend(one_in_flight(&table));
-    rows.extend(many_in_flight(&table));
-    // These rows are disturbed on purpose, so they do not count towards the busy-machine warning.
-    on_busy_cores(&table, scratch, &mut failed);
+    let named = ["elections", "commits", "busy"].map(has_flag);
+    let [runs_elections, runs_commits, runs_busy] =
+        named.map(|is_named| is_named || !named.contains(&true));
+    let mut rows = Vec::new();
+    if runs_elections {
+        rows.extend(elections(&table, scratch, &mut failed));
+        print!("{}", memory_note(scratch));
+        rows.extend(split(scratch, &mut failed));
+    }
+    if runs_commits {
+        rows.extend(one_in_flight(&table));
+        rows.extend(many_in_flight(&table));
+        rows.extend(with_default_datagrams(&table));
+    }
+    if runs_busy {
+        // These rows are disturbed on purpose, so they do not trigger the busy-machine warning.
+        busy_cores::compare(scratch, &mut failed);
+    }
     print!("{}", Load::since(begin).note(&rows));
     exit_status(failed)
 }
@@ -190,54 +203,42 @@ fn one_in_flight(table: &Table) -> [Turns; 2] {
 }
 
 fn many_in_flight(table: &Table) -> [Turns; 2] {
-    println!("\nCOMMITS as above over UDP, with many in flight");
+    println!("\nCOMMITS as above over UDP, with many in flight; max_datagram 60,000");
     println!("{}", table.heading());
-    [64, 1000].map(|in_flight| udp_commit_row(table, in_flight))
+    let (_, _, biglock) = UDP;
+    [64, 1000].map(|in_flight| udp_commit_row(table, biglock, in_flight))
 }
 
-/// Measures commits and elections while one busy thread per core competes for the CPUs. Only UDP is
-/// measured, because raft-rs on channels would yield a whole time slice for each commit.
-fn on_busy_cores(table: &Table, scratch: &Path, failed: &mut usize) {
-    let cores = available_parallelism().map_or(1, usize::from);
-    let _load = occupy_processors(cores);
-    println!("\nCOMMITS as above over UDP, with one busy thread per core ({cores})");
+/// raft-rs keeps its large datagrams here. Limiting it to 1,200 bytes would favour Biglock, whose
+/// fragments on loopback have up to 32,000 bytes even by default.
+fn with_default_datagrams(table: &Table) -> [Turns; 3] {
+    println!("\nCOMMITS as above over UDP, with Biglock's default max_datagram; raft-rs unchanged");
     println!("{}", table.heading());
-    for in_flight in [1, 64] {
-        udp_commit_row(table, in_flight);
-    }
-
-    println!("\nELECTIONS of 3 nodes in memory, with the same busy threads; microseconds");
-    println!("{}", table.heading());
-    let row = latencies(3, sample_count(ELECTIONS), scratch);
-    let Some(([raft_rs, biglock], rejected)) = or_note(row, table, "median", failed) else {
-        return;
-    };
-    let turns = Turns::of_times(&biglock, &raft_rs).expect("a turn");
-    println!("{}", table.row("median", latency_cells(&turns)));
-    if let Some((raft_rs, biglock)) = p99(&raft_rs).zip(p99(&biglock)) {
-        let cells = [micros(raft_rs), micros(biglock), ratio(biglock / raft_rs)];
-        println!("{}", table.row("p99", cells));
-    }
-    note_lost_samples(&turns, rejected);
+    let start: Start = || Box::new(biglock::Cluster::default_udp());
+    [1, 64, 1000].map(|in_flight| udp_commit_row(table, start, in_flight))
 }
 
-fn udp_commit_row(table: &Table, in_flight: usize) -> Turns {
-    let (_, peer, biglock) = UDP;
+fn udp_commit_row(table: &Table, biglock: Start, in_flight: usize) -> Turns {
+    let (_, peer, _) = UDP;
     let label = format!("{in_flight} in flight");
     commit_row(table, &label, peer, biglock, in_flight)
 }
 
-/// Measures the throughput of both clusters alternately, and prints the result as one row.
 fn commit_row(table: &Table, label: &str, peer: Start, biglock: Start, in_flight: usize) -> Turns {
+    let turns = commit_rates(peer, biglock, in_flight, sample_count(TURNS));
+    println!("{}", table.row(label, rate_cells(&turns)));
+    turns
+}
+
+/// Starts a cluster of each library, and measures their throughput alternately, `turns` times.
+fn commit_rates(peer: Start, biglock: Start, in_flight: usize, turns: usize) -> Turns {
     // Batched commands commit much faster, so a run needs more of them.
     let commands = COMMANDS * if in_flight == 1 { 1 } else { 10 };
     let mut comparison = Comparison::new(peer, biglock, in_flight);
-    for _ in 0..sample_count(TURNS) {
+    for _ in 0..turns {
         comparison.commit(commands);
     }
-    let turns = comparison.finish();
-    println!("{}", table.row(label, rate_cells(&turns)));
-    turns
+    comparison.finish()
 }
 
 fn latency_cells(times: &Turns) -> [String; 4] {

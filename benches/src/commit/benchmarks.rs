@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::commit::catch_up::{catch_up, install};
 use crate::commit::cluster::{CommitCluster, Kind, Pace};
 use crate::commit::floor::CommitFloor;
+use crate::commit::large_commands::LargeCluster;
 use crate::support::filter;
 use crate::support::nodes::{Store, Wire};
 use crate::support::results::{Commits, MAX_SAMPLES, add, nanos, save_if_measured};
@@ -26,6 +27,9 @@ const PACES: [Pace; 8] = [
     Pace::Batch(256),
     Pace::Batch(1000),
 ];
+
+/// Command sizes in bytes, just below and just above what fits into a datagram of the default size.
+const SIZES: [usize; 2] = [1000, 1300];
 
 /// The name of the benchmark with one command in flight, over UDP.
 pub(crate) fn name(nodes: usize, store: Store) -> String {
@@ -56,6 +60,11 @@ pub fn run(scratch: &Path) {
                 let kind = Kind { nodes, wire, store };
                 measured.extend(commits(&mut criterion, kind, scratch));
             }
+        }
+    }
+    for wire in [Wire::Udp, Wire::WideUdp] {
+        for size in SIZES {
+            commits_of_size(&mut criterion, wire, size, scratch);
         }
     }
     followers(&mut criterion);
@@ -130,6 +139,31 @@ fn one_by_one(
         add(&mut record.messages, messages);
     }
     all
+}
+
+/// Only criterion reports these results, because the saved samples and their tables assume that all
+/// commands have the same size. The nodes are in memory, since an fsync would hide the transport.
+fn commits_of_size(criterion: &mut Criterion, wire: Wire, size: usize, scratch: &Path) {
+    let (nodes, store) = (3, Store::Memory);
+    let name = format!("commit of {size} bytes, {nodes} nodes, {wire}, {store}");
+    let mut group = criterion.benchmark_group(name);
+    group.sampling_mode(SamplingMode::Flat);
+    let start = || {
+        let cluster = LargeCluster(CommitCluster::start(Kind { nodes, wire, store }, scratch));
+        // The first large command may wait until the nodes have agreed to use fragments.
+        cluster.commit(1, size, 1);
+        cluster
+    };
+    let mut cluster = None;
+    for in_flight in [1_usize, 64] {
+        let window = in_flight as u64;
+        group.throughput(Throughput::Elements(window));
+        group.bench_function(BenchmarkId::new(IN_FLIGHT, in_flight), |bencher| {
+            let cluster = cluster.get_or_insert_with(start);
+            bencher.iter_custom(|windows| cluster.commit(windows * window, size, in_flight));
+        });
+    }
+    group.finish();
 }
 
 fn followers(criterion: &mut Criterion) {

@@ -19,6 +19,12 @@ pub fn p99(samples: &[u64]) -> Option<f64> {
     quantile(samples, 0.99).filter(|_| samples.len() >= 100)
 }
 
+/// The percentage of the samples that exceed `limit`. `None` without samples.
+pub fn percent_above(samples: &[u64], limit: u64) -> Option<f64> {
+    let above = samples.iter().filter(|&&sample| sample > limit).count();
+    (!samples.is_empty()).then(|| 100.0 * above as f64 / samples.len() as f64)
+}
+
 /// The mean. `None` without samples.
 pub fn mean(samples: &[u64]) -> Option<f64> {
     (!samples.is_empty()).then(|| samples.iter().sum::<u64>() as f64 / samples.len() as f64)

@@ -115,6 +115,16 @@ pub fn number(value: impl Into<Option<f64>>, decimals: usize) -> String {
     value.into().map_or("-".into(), text)
 }
 
+/// The lowest and the highest value, as in `0.7 to 2.3`, or a dash if there are no values.
+pub fn range(values: impl IntoIterator<Item = f64>, decimals: usize) -> String {
+    let mut values = Vec::from_iter(values);
+    values.sort_by(f64::total_cmp);
+    match values.first().zip(values.last()) {
+        Some((lowest, highest)) => format!("{lowest:.decimals$} to {highest:.decimals$}"),
+        None => "-".into(),
+    }
+}
+
 /// A ratio.
 pub fn ratio(ratio: impl Into<Option<f64>>) -> String {
     number(ratio, 2)
