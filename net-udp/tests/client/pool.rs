@@ -23,7 +23,7 @@ impl Wake for Bell {
 }
 
 /// A thread as the simplest executor.
-fn block_on<T>(future: impl Future<Output = T>) -> T {
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let (bell, rings) = sync_channel(1);
     let waker = Arc::new(Bell(bell)).into();
     let mut future = pin!(future);

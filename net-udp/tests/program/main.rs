@@ -14,6 +14,7 @@ mod files;
 mod full_backlog;
 mod host_names;
 mod identity;
+mod largest_values;
 mod lost_leader;
 mod members;
 mod metrics;

@@ -158,7 +158,8 @@ impl Raft {
             self.membership.reported_removed = true;
             self.become_follower(at, None);
             self.reset_deadline(at);
-            self.deadline = self.deadline + self.settings.election_timeout_max * LONG_PAUSE;
+            let timeout = self.settings.election_timeout_max;
+            self.deadline = self.deadline + timeout.saturating_mul(LONG_PAUSE);
         }
     }
 }
