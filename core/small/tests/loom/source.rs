@@ -1,5 +1,5 @@
-//! What only the text of `small_raft.rs` shows: sections that have not run, and calls of std that
-//! loom does not see. This goes by names, so it misses a renamed import and code in another file.
+//! What only the text of `small_raft.rs` shows: sections that have not run, and calls that loom
+//! cannot search. This goes by names, so it misses a renamed import and code in another file.
 
 #[cfg(test)]
 mod tests;
@@ -29,6 +29,25 @@ const CHANNEL: &str = "uses a channel or a `Condvar` of std, which the tests can
     Keep the data in `State` instead, such as a `VecDeque` for a channel. To wait for it, copy\n\
     the function `wait`, and let the copy pass the whole `State` to its condition.\n\
     The tests check the lines that `next_line` returns.";
+
+const ATOMIC: &str = "uses an atomic. Loom misses some orders of its own atomics,\n\
+    and does not see those of std. Keep the value under the lock instead (rule 1).";
+
+const TRY_LOCK: &str = "uses `try_lock` or a similar call. Loom misses some orders\n\
+    in which such a call fails. Use the blocking call instead.";
+
+const YIELD: &str = "yields or spins. Loom skips the orders in which that thread\n\
+    continues at once. Delete the call, or wait for a condition instead.";
+
+/// Returns the reason and the remedy if loom misses some orders of the type or function with this
+/// name. Loom still reports such a search as complete.
+pub fn missed_orders(name: &str) -> Option<&'static str> {
+    match name {
+        "try_lock" | "try_read" | "try_write" | "try_recv" => Some(TRY_LOCK),
+        "yield_now" | "spin_loop" | "spin_loop_hint" => Some(YIELD),
+        _ => name.starts_with("Atomic").then_some(ATOMIC),
+    }
+}
 
 /// The line and the name of each section that has run.
 pub type Entered = BTreeSet<(u32, &'static str)>;
@@ -99,15 +118,19 @@ impl Source {
         })
     }
 
-    /// What the node may use, for example for its log, although no test checks it.
+    /// What the node uses although loom cannot search it completely. The models still run, but they
+    /// pass only in part.
     pub fn unchecked(&self) -> Vec<String> {
         let clock = self.advise(|words| {
             matches!(words, ["Instant" | "SystemTime", "::", "now", _]).then_some(CLOCK)
         });
-        let data = self.advise(|[.., word, _]| {
-            (matches!(word, "Mutex" | "RwLock") || word.starts_with("Atomic")).then_some(OTHER_DATA)
-        });
-        clock.err().into_iter().chain(data.err()).collect()
+        let data =
+            self.advise(|[.., word, _]| matches!(word, "Mutex" | "RwLock").then_some(OTHER_DATA));
+        let orders = self.advise(|[.., word, _]| missed_orders(word));
+        [clock, data, orders, self.check_channels()]
+            .into_iter()
+            .filter_map(Result::err)
+            .collect()
     }
 
     /// Returns the first advice for four tokens in a row. It is about the third of them.

@@ -15,6 +15,7 @@ use biglock_raft::{Message, NodeId, Raft};
 use biglock_small::State;
 
 pub(crate) use self::callers::Callers;
+pub use self::cluster::{AT_REST, NO_SEARCH, SAMPLED};
 pub(crate) use self::cluster::{Cluster, NODE_THREADS, ROOM};
 pub(crate) use self::network::{Link, Network};
 pub(crate) use self::node::Node;

@@ -12,8 +12,8 @@ const BYPASSED: &str = "Not checked: the terms of requests. Checked only in part
     term, and who wins.\n\
     The test cannot see a direct call of `request_vote`. Write `rpc(request_vote, ..)` instead.";
 
-const UNKNOWN_REPLY: &str = "Not checked: one vote per term, and the terms of requests. Checked \
-    only in part: who wins.\n\
+const UNKNOWN_REPLY: &str = "Not checked: one vote per term, and the terms of requests.\n\
+    Checked only in part: who wins, and that a new term clears the vote.\n\
     The test cannot read your replies. Add their type to `is_granted` in lecture/network.rs.";
 
 thread_local! {

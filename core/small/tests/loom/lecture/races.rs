@@ -1,5 +1,5 @@
 //! Generates scenarios for three peers by combining starting states with pairs of actions. These
-//! scenarios assert nothing themselves: the properties in `record.rs` judge them.
+//! scenarios assert nothing themselves: `record.rs` and the final requests of `Cluster` judge them.
 
 use std::fmt;
 
@@ -23,9 +23,22 @@ enum Action {
 /// All generated scenarios. The cheap ones come first, except that overlapping campaigns come last:
 /// many mistakes make these deadlock, which says less than a miscounted vote in another scenario.
 pub fn generated() -> Vec<Scenario> {
-    let mut scenarios = [pairs(), late_replies(), two_campaigns()].concat();
+    let mut scenarios = [new_terms(), pairs(), late_replies(), two_campaigns()].concat();
     scenarios.sort_by_key(|scenario| scenario.if_stuck == BOTH_MUST_END);
     scenarios
+}
+
+/// Starts new terms after peer 0 has voted, lost or won. Doing this after every race instead would
+/// push some correct rewrites over the budget.
+fn new_terms() -> Vec<Scenario> {
+    let starts = [request(0, 1, 2), Campaign(0, &[]), Campaign(0, &[1])];
+    Vec::from(starts.map(|start| {
+        let description = format!("{start}; then new terms begin");
+        Scenario::new(&description, 3, MUST_END, move |cluster| {
+            start.run(cluster);
+            cluster.ask_in_new_terms();
+        })
+    }))
 }
 
 /// Races each pair of actions that have a peer in common, from each starting state.
@@ -122,7 +135,7 @@ impl Action {
     fn run(self, cluster: &Cluster) {
         match self {
             Campaign(candidate, voters) => _ = cluster.campaign(candidate, voters),
-            Request(vote) => cluster.inject(vote),
+            Request(vote) => _ = cluster.inject(vote),
         }
     }
 

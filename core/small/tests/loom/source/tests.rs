@@ -18,7 +18,14 @@ fn std_gets_advice_in_the_node_and_its_helpers_but_not_in_the_demo() {
         ("mpsc::channel()", CHANNEL),
         ("let lines: Sender<u8>", CHANNEL),
         ("Mutex::new(0)", OTHER_DATA),
-        ("AtomicBool::new(false)", OTHER_DATA),
+        ("AtomicBool::new(false)", ATOMIC),
+        ("loom::sync::atomic::AtomicU64::new(0)", ATOMIC),
+        ("lock.try_lock()", TRY_LOCK),
+        ("lock.try_read()", TRY_LOCK),
+        ("lock.try_write()", TRY_LOCK),
+        ("lines.try_recv()", TRY_LOCK),
+        ("thread::yield_now()", YIELD),
+        ("hint::spin_loop()", YIELD),
     ] {
         let expected = Err(format!("small_raft.rs:2 {expected}"));
         let f = format!("fn f() {{ g('\"', '{{', \"\\\"\");\n{call}; }}");

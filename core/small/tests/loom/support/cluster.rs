@@ -12,11 +12,14 @@ use super::threads::Activity;
 use super::watch::{GATE, Watch};
 use super::{Checker, Event, Network, Node, locked};
 
-const AT_REST: &str =
+/// The limit of a model that searches one phase.
+pub const AT_REST: &str =
     "the search of small nodes covers one phase of a scenario, and stops when all threads sleep";
-const NO_SEARCH: &str =
+/// The limit of a model that runs a fixed list of scenarios.
+pub const NO_SEARCH: &str =
     "the threads of a small node run in one order, until all sleep after each event";
-const SAMPLED: &str =
+/// The limit of a model that runs random scenarios.
+pub const SAMPLED: &str =
     "a fixed sample of random scenarios runs on a small node, each on one schedule";
 
 /// Loom has room for this many threads besides the main one.

@@ -20,6 +20,8 @@ use std::process::ExitCode;
 
 #[cfg(biglock_loom)]
 fn main() -> ExitCode {
+    use biglock_small_loom::lecture_result::LectureResult;
+
     match options::Options::read() {
         Ok(options) if options.only_lists => {
             for test in options.tests {
@@ -27,7 +29,11 @@ fn main() -> ExitCode {
             }
             ExitCode::SUCCESS
         }
-        Ok(options) => summary::print(&run::until_failure(&options), &options),
+        Ok(options) => {
+            let lecture = LectureResult::take(env!("CARGO_TARGET_TMPDIR"));
+            let lecture = lecture.filter(|_| options.has_election);
+            summary::print(lecture, &run::until_failure(&options), &options)
+        }
         Err(why) => {
             eprintln!("error: {why}");
             ExitCode::from(2)

@@ -11,9 +11,11 @@ const BUDGET: usize = 10_000;
 
 pub(crate) const BUDGET_VARIABLE: &str = "BIGLOCK_EXECUTIONS";
 
+const ELECTION: &str = "lecture_election";
+
 /// The tests of the other program.
 const LECTURE: [&str; 4] = [
-    "lecture_election",
+    ELECTION,
     "lecture::mpsc::behaves_like_std",
     "lecture::record::tests::judges_histories",
     "lecture::unseen::gets_advice",
@@ -21,6 +23,8 @@ const LECTURE: [&str; 4] = [
 
 pub(crate) struct Options {
     pub(crate) tests: Vec<&'static Test>,
+    /// Whether the lecture's election is selected, so that the other program has just tested it.
+    pub(crate) has_election: bool,
     pub(crate) only_lists: bool,
     pub(crate) threads: usize,
     pub(crate) budget: usize,
@@ -61,6 +65,7 @@ impl Options {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         Ok(Options {
             tests,
+            has_election: is_selected(ELECTION),
             only_lists,
             threads: number("the number of threads", threads, cores)?.min(cores),
             budget: number(BUDGET_VARIABLE, env::var(BUDGET_VARIABLE).ok(), BUDGET)?,

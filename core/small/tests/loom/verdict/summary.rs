@@ -1,33 +1,137 @@
-//! The end of the output: what holds, what has not run, and the verdict.
+//! The end of the output: what was not checked, and then one summary of the lecture's election and
+//! the small Raft.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use biglock_small::SmallNode;
+use biglock_small_loom::lecture_result::LectureResult;
 use biglock_small_loom::source::{Section, Source};
-use biglock_small_loom::support::{OUTCOMES, locked};
+use biglock_small_loom::support::{AT_REST, NO_SEARCH, OUTCOMES, SAMPLED, locked};
+use biglock_small_loom::wording::{Extent, block, many};
 
 use crate::list::{Body, TESTS, Test};
 use crate::options::{BUDGET_VARIABLE, Options};
 use crate::run::Outcome;
-use crate::search::{Depth, ENTERED, LAST_RESORT};
+use crate::search::{Depth, ENTERED, LAST_RESORT, Progress};
 
-pub(crate) fn print(outcomes: &[Outcome], options: &Options) -> ExitCode {
-    // The selection was only the lecture's election, which has printed its result.
-    let Some(last) = outcomes.last() else {
-        return ExitCode::SUCCESS;
-    };
-    if let Some(report) = &last.failure {
+pub(crate) fn print(
+    lecture: Option<LectureResult>,
+    outcomes: &[Outcome],
+    options: &Options,
+) -> ExitCode {
+    let source = Source::of_node();
+    if let Some(Outcome {
+        test,
+        failure: Some(report),
+        ..
+    }) = outcomes.last()
+    {
         println!("{report}\n");
-        print_unchecked(false);
-        let (name, left) = (last.test.name, options.tests.len() - outcomes.len());
+        // A failed check of the source has already given its advice.
+        if !matches!(test.body, Body::Source(_)) {
+            print_unchecked(&source);
+        }
+        print_sections(&source, false);
+        if let Some(lecture) = lecture {
+            println!("{}", lecture.text);
+        }
+        let (name, left) = (test.name, options.tests.len() - outcomes.len());
         println!("Failed: {name}. Later tests without a result: {left}.");
         return ExitCode::FAILURE;
     }
 
-    let has_all_tests = outcomes.len() == TESTS.len();
-    print_complete(outcomes);
-    outcomes.iter().for_each(print_partial);
-    if outcomes
+    let (mut blocks, mut is_complete) = (Vec::new(), true);
+    if let Some(lecture) = lecture {
+        blocks.push(lecture.text);
+        is_complete = lecture.is_complete;
+    } else if options.has_election {
+        blocks.push("The lecture's election has left no result for this summary.".into());
+        is_complete = false;
+    }
+    if !outcomes.is_empty() {
+        is_complete &= print_gaps(&source, outcomes, options);
+        blocks.push(block("The small Raft:", &totals(&source, outcomes)));
+    }
+    let verdict = if !is_complete {
+        "Passed in part. The lines above say what was not checked."
+    } else if outcomes.len() == TESTS.len() {
+        "Passed. `cargo verify` checks the protocol in depth."
+    } else {
+        "Passed. Only the selected tests have run."
+    };
+    blocks.push(verdict.into());
+    println!("\n{}", blocks.join("\n"));
+    ExitCode::SUCCESS
+}
+
+/// The small Raft's lines of the summary: one for the models of each extent, one for the other
+/// tests, and one for the coverage.
+fn totals(source: &Source, outcomes: &[Outcome]) -> Vec<String> {
+    let has_unchecked_code = !source.unchecked().is_empty();
+    let is_model = |it: &&Outcome| matches!(it.test.body, Body::Model(_));
+    let (models, others): (Vec<_>, Vec<_>) = outcomes.iter().partition(is_model);
+    let mut groups: BTreeMap<Extent, Vec<usize>> = BTreeMap::new();
+    for Outcome { progress, .. } in models {
+        let extent = if has_unchecked_code {
+            Extent::Partial
+        } else {
+            extent_of(progress)
+        };
+        if progress.scenarios > progress.scenarios_without_room {
+            groups.entry(extent).or_default().push(progress.executions);
+        }
+    }
+    let mut lines = Vec::new();
+    for (extent, executions) in groups {
+        lines.push(extent.sentence(executions.len(), "model", executions.iter().sum()));
+        if extent == Extent::OnePhase {
+            lines.push(
+                "    Before and after that phase, the threads run in one fixed order.".into(),
+            );
+        }
+    }
+    if !others.is_empty() {
+        lines.push(format!(
+            "{} without threads passed.",
+            many(others.len(), "check")
+        ));
+    }
+    if outcomes.len() == TESTS.len() {
+        let (sections, listed) = (source.sections().len(), OUTCOMES.len());
+        let entered = sections - source.sections_without(&locked(&ENTERED)).len();
+        let reached = listed - unreached(outcomes).len();
+        lines.push(format!(
+            "Coverage: {entered} of {sections} sections, {reached} of {listed} outcomes."
+        ));
+    }
+    lines
+}
+
+fn extent_of(progress: &Progress) -> Extent {
+    if !progress.is_complete() {
+        return Extent::Partial;
+    }
+    let extents = progress.limits.iter().map(|limit| extent_with(limit));
+    extents.max().unwrap_or(Extent::Complete)
+}
+
+/// A limit that is part of a model's design does not make its result partial.
+fn extent_with(limit: &str) -> Extent {
+    match limit {
+        AT_REST => Extent::OnePhase,
+        NO_SEARCH => Extent::CaseList,
+        SAMPLED => Extent::Sample,
+        _ => Extent::Partial,
+    }
+}
+
+/// Prints each reason why the small Raft passes only in part, and returns whether there is none.
+fn print_gaps(source: &Source, outcomes: &[Outcome], options: &Options) -> bool {
+    let is_partial = |it: &&Outcome| extent_of(&it.progress) == Extent::Partial;
+    let partial = Vec::from_iter(outcomes.iter().filter(is_partial));
+    partial.iter().copied().for_each(print_partial);
+    if partial
         .iter()
         .any(|it| it.progress.depth != Depth::Complete)
     {
@@ -39,48 +143,16 @@ pub(crate) fn print(outcomes: &[Outcome], options: &Options) -> ExitCode {
             options.budget.saturating_mul(100)
         );
     }
-    let has_all_outcomes = print_unreached(outcomes);
-    let has_all_code = print_unchecked(has_all_tests);
-    let which = if has_all_tests { "all" } else { "the selected" };
-    if has_all_code && has_all_outcomes && outcomes.iter().all(|it| it.progress.is_complete()) {
-        print!("Passed: {which} tests of the small Raft.");
-    } else {
-        print!("Passed in part: see above for what has not run.");
+    let unreached = unreached(outcomes);
+    for outcome in &unreached {
+        println!("No generated scenario has reached this outcome: {outcome}.");
     }
-    println!(" `cargo verify` checks the protocol in depth.");
-    ExitCode::SUCCESS
-}
-
-/// Prints a line for the complete tests of each file, and then their limits.
-fn print_complete(outcomes: &[Outcome]) {
-    let file = |it: &Outcome| it.test.name.split("::").next().unwrap_or_default();
-    let complete = Vec::from_iter(outcomes.iter().filter(|it| it.progress.is_complete()));
-    for group in
-        complete.chunk_by(|a, b| file(a) == file(b) && a.progress.limits == b.progress.limits)
-    {
-        let executions: usize = group.iter().map(|it| it.progress.executions).sum();
-        let (first, limit) = (group[0], group[0].progress.limits.first());
-        let subject = match group.len() {
-            1 => format!("{} holds", first.test.name),
-            count => format!("{}: {count} tests hold", file(first)),
-        };
-        match (&first.test.body, limit) {
-            (Body::Source(_), _) => println!("{subject} for the source code of small_raft.rs."),
-            (Body::Plain(_), _) => {
-                println!("{subject} for the `Raft` state machine, without threads.")
-            }
-            (_, None) => println!("{subject} in every interleaving. Executions: {executions}."),
-            (_, Some(limit)) => {
-                println!("{subject}. Executions: {executions}.\n    Limit: {limit}.")
-            }
-        }
-    }
+    let has_all_code = print_unchecked(source);
+    let has_all_sections = print_sections(source, outcomes.len() == TESTS.len());
+    partial.is_empty() && unreached.is_empty() && has_all_code && has_all_sections
 }
 
 fn print_partial(Outcome { test, progress, .. }: &Outcome) {
-    if progress.is_complete() {
-        return;
-    }
     let (name, threads) = (test.name, SmallNode::THREADS.len());
     let no_room = format!("nodes with {threads} threads exceed loom's thread limit here");
     let (all, omitted) = (progress.scenarios, progress.scenarios_without_room);
@@ -92,8 +164,8 @@ fn print_partial(Outcome { test, progress, .. }: &Outcome) {
         Depth::Preemptions(bound) => format!(" Preemption bound: {bound}."),
         Depth::FirstExecutions => format!(" Bound: {LAST_RESORT} executions per scenario."),
     };
-    let executions = progress.executions;
-    println!("{name} holds in the searched part. Executions: {executions}.{bound}");
+    let executions = many(progress.executions, "execution");
+    println!("{name} holds in the searched part: {executions}.{bound}");
     if omitted > 0 {
         println!("    Limit: {omitted} scenarios have not run: {no_room}.");
     }
@@ -101,38 +173,32 @@ fn print_partial(Outcome { test, progress, .. }: &Outcome) {
         println!("    Limit: no execution has reached {goal:?}.");
     }
     for limit in &progress.limits {
-        println!("    Limit: {limit}.");
+        if extent_with(limit) == Extent::Partial {
+            println!("    Limit: {limit}.");
+        }
     }
 }
 
-/// Names the items of `OUTCOMES` that no generated scenario has reached, and returns whether there
-/// are none. A run that selects only some of the generated tests does not have to reach them.
-fn print_unreached(results: &[Outcome]) -> bool {
+/// The items of `OUTCOMES` that no generated scenario has reached. A run that selects only some of
+/// the generated tests does not have to reach them.
+fn unreached(results: &[Outcome]) -> Vec<&'static str> {
     let is_generated = |test: &Test| test.name.starts_with("generated::");
     let results = Vec::from_iter(results.iter().filter(|it| is_generated(it.test)));
     if results.len() < TESTS.iter().filter(|it| is_generated(it)).count() {
-        return true;
+        return Vec::new();
     }
     let mut unreached = OUTCOMES.to_vec();
     unreached.retain(|outcome| !results.iter().any(|it| it.progress.goals.contains(outcome)));
-    for outcome in &unreached {
-        println!("No generated scenario has reached this outcome: {outcome}.");
-    }
-    if unreached.is_empty() {
-        let count = OUTCOMES.len();
-        println!("The generated scenarios have reached all {count} listed outcomes.");
-    }
-    unreached.is_empty()
+    unreached
 }
 
-/// Names the code that the tests have not checked, and returns whether there is none.
-fn print_unchecked(has_all_tests: bool) -> bool {
-    let source = Source::of_node();
+/// Names the code that loom cannot search completely, and returns whether there is none.
+fn print_unchecked(source: &Source) -> bool {
     let notes = source.unchecked();
-    notes
-        .iter()
-        .for_each(|note| println!("Not checked: {note}"));
-    print_sections(&source, has_all_tests) && notes.is_empty()
+    for note in &notes {
+        println!("Not checked: {note}");
+    }
+    notes.is_empty()
 }
 
 /// Names the sections that no test has entered, and returns whether there is none. Unless all tests
@@ -156,9 +222,6 @@ fn print_sections(source: &Source, has_all_tests: bool) -> bool {
             "    Add a new thread to `SmallNode::THREADS`. For other code, add a test: see \
              tests/loom/README.md."
         );
-    } else if has_all_tests {
-        let count = source.sections().len();
-        println!("The tests have entered all {count} critical sections of small_raft.rs.");
     }
     left.is_empty()
 }
