@@ -24,6 +24,9 @@
 //! switches threads between two operations on them, and a thread that blocks on one hangs. A check
 //! also does not cover threads that your program spawns itself, more than four threads, real time,
 //! disks, networks, or nodes other than the leader.
+//!
+//! Loom also misses some orders of its own atomics, `try_lock` and `yield_now`. If your package
+//! uses them, its checks still run and pass, but hold only "in the searched part".
 
 mod counts;
 
@@ -38,6 +41,7 @@ use biglock_models::in_process;
 pub use biglock_models::scenario::{Scenario, Setup};
 use biglock_verify_report::goal_diagrams::{self, Drawn};
 use biglock_verify_report::html::Scope;
+use biglock_verify_report::missed_orders;
 use biglock_verify_report::options::Options;
 use biglock_verify_report::report::check_writable::try_to_write;
 use biglock_verify_report::report::failures::{self, Outcome};
@@ -54,6 +58,7 @@ use self::counts::Counts;
 /// Part of every verdict.
 const LIMITS: &str = "Not searched in any check:
   - races on the locks, atomics and channels of std, and spawned threads
+  - some orders of loom's own atomics, `try_lock` and `yield_now`
   - context switches, except where a thread requests a lock or waits
   - other hash map orders, and separate thread-locals for each thread
   - time that passes without a timeout or `pass_time`
@@ -61,6 +66,9 @@ const LIMITS: &str = "Not searched in any check:
   - late timeouts, except when all are 1 ms late or all take twice as long
   - failed requests, unless you use `depose`, `pass_time` or `Setup::silent`
   - a node before its first commit, and the commands of another leader";
+
+/// The directories with the user's source. Cargo runs a test in the root of its package.
+const SOURCES: [&str; 2] = ["src", "tests"];
 
 /// Part of each failure in a package with thread-locals.
 const THREAD_LOCALS: &str = "Note: the cause may be `thread_local!`. All threads and executions \
@@ -282,7 +290,8 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     let mut rows: Vec<ModelRow> = outcomes.iter().map(Outcome::row_with_places).collect();
     let all_ran = options.filter.is_none() && rows.len() == checks.len();
     let compared = compare(&mut rows, golden, options.bless, all_ran);
-    print(&rows, &limits(&outcomes), options.show);
+    let shown = with_missed_orders(&rows);
+    print(&shown, &limits(&outcomes), options.show);
     failures::print_skipped(chosen.len() - rows.len());
     let Compared { gone, new, note } = compared?;
     if let Some(note) = note {
@@ -304,7 +313,7 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
             golden: golden.display().to_string(),
             ..Scope::default()
         };
-        report.models(&rows, &scope)?;
+        report.models(&shown, &scope)?;
         println!("Report: {}", report.page().display());
     }
     // The comparison of the counts may have failed a row.
@@ -314,7 +323,7 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     let repeat = |row: &ModelRow| {
         let command = layout::command(&format!("cargo interleave {} --exact", row.name));
         let text = format!("To repeat it:\n{command}");
-        if ["src", "tests"]
+        if SOURCES
             .iter()
             .any(|folder| has_thread_local(Path::new(folder)))
         {
@@ -334,7 +343,20 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     Ok(new.is_empty() && rows.iter().all(ModelRow::passed))
 }
 
-/// Whether the source at this path declares a thread-local. Cargo runs a test in its package.
+/// The rows for the verdict and the report, with a limit for each kind of operation that loom does
+/// not search completely. The source does not show which checks run such an operation, so all get
+/// the limit. `--json` has only the limits that a search has recorded.
+fn with_missed_orders(rows: &[ModelRow]) -> Vec<ModelRow> {
+    let (limits, mut rows) = (missed_orders::find(&SOURCES), rows.to_vec());
+    for row in rows.iter_mut().filter(|row| row.found.is_none()) {
+        for limit in &limits {
+            row.bounds.insert(limit.clone(), row.searched.count());
+        }
+    }
+    rows
+}
+
+/// Whether the source at this path declares a thread-local.
 fn has_thread_local(path: &Path) -> bool {
     match fs::read_dir(path) {
         Ok(entries) => entries

@@ -16,6 +16,14 @@ use biglock_spec::Watched;
 use biglock_spec::invariants::enforce;
 use biglock_verify_report::diagram::FIRST_MONITOR;
 
+/// The node's operations that loom cannot search completely, worded as limits of a search.
+static UNCHECKED: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let notes = Source::of_node().unchecked().into_iter();
+    notes
+        .map(|note| note.trim_end_matches('.').replace('\n', " "))
+        .collect()
+});
+
 pub(super) struct Recorder {
     run: Arc<Run>,
     goals: &'static [&'static str],
@@ -38,6 +46,7 @@ impl Recorder {
             panic!("{advice}");
         }
         let (run, facts) = (world.run().clone(), Mutex::default());
+        UNCHECKED.iter().for_each(|limit| run.record_limit(limit));
         run.open();
         Arc::new(Recorder { run, goals, facts })
     }

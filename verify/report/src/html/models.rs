@@ -6,7 +6,7 @@ use super::elements::{linked, page, plain, shown};
 use super::scope::{Scope, not_run};
 use super::{coverage, known_bugs};
 use crate::output::words::{many, that_hold, thousands};
-use crate::table::{ModelRow, Searched, summary};
+use crate::table::{Extent, ModelRow, Searched, summary};
 
 /// The page of a run of models.
 pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
@@ -48,8 +48,8 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
             (model_table(&several))
         }
         @if !limited.is_empty() {
-            h2 { "Models that were searched in part" }
-            p { "Each row states what its search leaves out. The rest ran in every interleaving." }
+            h2 { "Models with a limited search" }
+            p { "Each row states what its search leaves out." }
             (model_table(&limited))
         }
         @if !one.is_empty() {
@@ -233,7 +233,7 @@ fn model_row(row: &ModelRow, sizes: &str, unit: &str) -> Markup {
 fn verdict(row: &ModelRow) -> Markup {
     html! {
         @match (row.passed(), row.exhausted) {
-            (true, true) if row.has_limits() => span { "in part" },
+            (true, true) if row.has_limits() => span { (Extent::of(row).label()) },
             (true, true) => span.good { "yes" },
             (false, true) => span.wrong { "yes, but failed" },
             (_, false) => span.wrong { "no" },

@@ -3,11 +3,19 @@
 use std::collections::BTreeMap;
 
 use super::terminal::{aligned, right, verdict_cell};
-use super::{Declared, ModelRow, Topic};
+use super::{Declared, Extent, ModelRow, Topic};
 use crate::output::words::{many, that_hold, thousands};
+
+const OUTSIDE_THE_PHASE: &str =
+    "    Before and after that phase, the threads run in one fixed order.";
 
 fn total(rows: &[&ModelRow]) -> u64 {
     rows.iter().map(|row| row.searched.count()).sum()
+}
+
+/// Whether this search has covered less than it was written to. The run then passes only in part.
+pub fn is_partial(row: &ModelRow) -> bool {
+    row.found.is_none() && Extent::of(row) == Extent::Partial
 }
 
 /// The table with one row for each topic. The samples of the simulator are not among `checks`.
@@ -24,9 +32,9 @@ pub fn topic_table(rows: &[ModelRow], checks: &[Declared]) -> String {
         let result = match failed {
             1.. => format!("{failed} FAILED"),
             0 if first.is_sample() => "sampled".into(),
+            0 if rows.iter().any(|row| is_partial(row)) => "in part".into(),
             0 if rows.iter().any(|row| row.found.is_some()) => "as expected".into(),
-            0 if rows.iter().any(|row| row.has_limits()) => "in part".into(),
-            0 => "exhausted".into(),
+            0 => "passed".into(),
         };
         let seconds: f64 = rows.iter().map(|row| row.seconds).sum();
         vec![
@@ -52,29 +60,44 @@ fn sentence(rows: &[&ModelRow], what: &str, how: &str, unit: &str, end: &str) ->
     (!rows.is_empty()).then(|| format!("{passed} of {all} {how}: {size}{end}."))
 }
 
-/// One sentence for the complete searches with several threads, which ends with `end`, one for
-/// those with one thread, and one for the others, with their limits. `what` names a row.
+/// One sentence for the searches of each extent, and the reasons for the partial ones. `what` names
+/// a row, and the sentence for the complete searches ends with `end`.
 pub fn of_threads(rows: &[&ModelRow], what: &str, end: &str) -> Vec<String> {
-    let (limited, whole): (Vec<&ModelRow>, Vec<&ModelRow>) =
-        rows.iter().partition(|row| row.has_limits());
-    let (one, several): (Vec<&ModelRow>, Vec<&ModelRow>) =
-        whole.iter().partition(|row| row.has_one_thread());
-    let mut limits: BTreeMap<&str, usize> = BTreeMap::new();
-    for limit in limited.iter().flat_map(|row| row.bounds.keys()) {
-        *limits.entry(limit).or_default() += 1;
+    let mut groups: BTreeMap<Extent, Vec<&ModelRow>> = BTreeMap::new();
+    for row in rows {
+        groups.entry(Extent::of(row)).or_default().push(row);
     }
-    let single = format!("one-thread {what}");
-    let sentences = [
-        sentence(&several, what, "in every interleaving", "execution", end),
-        sentence(&one, &single, "in every listed case", "execution", ""),
-        sentence(&limited, what, "in the searched part", "execution", ""),
-    ];
-    let limits = limits.into_iter().map(|(limit, rows)| match limited.len() {
+    let (mut lines, single) = (Vec::new(), format!("one-thread {what}"));
+    for (extent, rows) in groups {
+        let (noun, end) = match extent {
+            Extent::Complete => (what, end),
+            Extent::CaseList if !rows.iter().any(|row| row.has_limits()) => (&single[..], ""),
+            _ => (what, ""),
+        };
+        lines.extend(sentence(&rows, noun, extent.phrase(), "execution", end));
+        match extent {
+            Extent::OnePhase => lines.push(OUTSIDE_THE_PHASE.into()),
+            Extent::Partial => lines.extend(reasons(&rows, what)),
+            _ => {}
+        }
+    }
+    lines
+}
+
+/// One indented line for each limit that has made some of these searches partial.
+fn reasons(rows: &[&ModelRow], what: &str) -> Vec<String> {
+    let mut limits: BTreeMap<&str, usize> = BTreeMap::new();
+    for limit in rows.iter().flat_map(|row| row.bounds.keys()) {
+        if Extent::with_limit(limit) == Extent::Partial {
+            *limits.entry(limit).or_default() += 1;
+        }
+    }
+    let lines = limits.into_iter().map(|(limit, count)| match rows.len() {
         1 => format!("    Here, {limit}."),
-        all if rows == all => format!("    In each of them, {limit}."),
-        all => format!("    In {rows} of these {all} {what}s, {limit}."),
+        all if count == all => format!("    In each of them, {limit}."),
+        all => format!("    In {count} of these {all} {what}s, {limit}."),
     });
-    sentences.into_iter().flatten().chain(limits).collect()
+    lines.collect()
 }
 
 /// The sentences for the models and for the explorations, and one for all other rows. With
@@ -85,7 +108,7 @@ pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
         rows.iter().filter(is_counted).collect()
     };
     let mut lines = of_threads(&of("threads"), "model", ", no bound");
-    let how = "within the stated bounds";
+    let how = Extent::Bounded.phrase();
     lines.extend(sentence(&of("messages"), "exploration", how, "state", ""));
     let [course, checker, samples] = ["course", "checker", "simulation"].map(of);
     let found = Vec::from_iter(rows.iter().filter(|row| row.found.is_some()));
@@ -109,7 +132,7 @@ pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
     lines.extend(sentence(
         &samples,
         "simulated test",
-        "in a sample",
+        Extent::Sample.phrase(),
         "run",
         "",
     ));
@@ -235,6 +258,7 @@ mod tests {
         ];
         assert_eq!(verdict(&rows, false), expected);
         assert_eq!(verdict(&rows[..1], false), expected[1..]);
+        assert!(model_table(&rows[..1]).contains("case list"));
     }
 
     #[test]
@@ -262,6 +286,40 @@ mod tests {
         ] {
             assert!(text.contains("stops at a sleep"), "{text}");
         }
+    }
+
+    #[test]
+    fn only_a_limit_outside_the_design_makes_a_search_partial() {
+        let limits = [
+            "the search stops when each racing thread has ended or sleeps",
+            "the search runs from one wake-up until its callers have ended or sleep",
+            "the search of small nodes covers one phase of a scenario",
+            "the threads of a small node run in one order",
+            "a fixed sample of random scenarios runs on a small node",
+        ];
+        let mut rows = limits.map(|limit| ModelRow {
+            bounds: [(limit.into(), 1)].into(),
+            ..row("a", "threads")
+        });
+        let expected = [
+            "3 of 3 models hold in every interleaving of one phase: 150,000 executions.",
+            OUTSIDE_THE_PHASE,
+            "1 of 1 model holds in every listed case: 50,000 executions.",
+            "1 of 1 model holds in a sample: 50,000 executions.",
+        ];
+        let checks = [declared("a", Topic::Pairs)];
+        assert_eq!(verdict(&rows, false), expected);
+        assert!(topic_table(&rows, &checks).contains("passed"));
+
+        for row in &mut rows {
+            row.bounds.insert("the node yields".into(), 1);
+        }
+        let expected = [
+            "5 of 5 models hold in the searched part: 250,000 executions.",
+            "    In each of them, the node yields.",
+        ];
+        assert_eq!(verdict(&rows, false), expected);
+        assert!(topic_table(&rows, &checks).contains("in part"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use comfy_table::{Attribute, Cell, CellAlignment, Color, Table, presets};
 
-use super::{BugRow, ModelRow, Searched};
+use super::{BugRow, Extent, ModelRow, Searched};
 use crate::output::layout::indented;
 use crate::output::words::thousands;
 
@@ -17,9 +17,8 @@ pub fn model_table(rows: &[ModelRow]) -> String {
             (Some(_), _) => verdict_cell("FAILED", false),
             (None, _) if row.found.is_some() => verdict_cell("found", true),
             (None, _) if row.is_sample() => verdict_cell("sampled", true),
-            (None, true) if row.has_limits() => verdict_cell("in part", true),
-            (None, true) => verdict_cell("yes", true),
-            (None, false) => verdict_cell("no", false),
+            (None, true) => verdict_cell(Extent::of(row).label(), true),
+            (None, false) => verdict_cell("cut short", false),
         };
         let name = if row.name.len() > MAX_NAME {
             ""
@@ -34,7 +33,7 @@ pub fn model_table(rows: &[ModelRow]) -> String {
             right(format!("{:.1}", row.seconds)),
         ]
     });
-    let mut lines = aligned(&["model", "searched", "", "exhausted", "seconds"], cells);
+    let mut lines = aligned(&["model", "searched", "", "result", "seconds"], cells);
     for (line, row) in lines[1..].iter_mut().zip(rows) {
         if row.name.len() > MAX_NAME {
             *line = format!("{}\n{line}", row.name);

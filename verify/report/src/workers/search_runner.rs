@@ -3,7 +3,7 @@
 use super::{Ended, WorkerMessage, spread};
 use crate::output::layout;
 use crate::output::words::thousands;
-use crate::table::{Failure, ModelRow, Searched, failures};
+use crate::table::{Extent, Failure, ModelRow, Searched, failures};
 
 /// Whether the row belongs to a model of threads, not to an exploration.
 pub fn is_of_threads(row: &ModelRow) -> bool {
@@ -28,9 +28,7 @@ pub(super) fn finished_line(row: &ModelRow) -> String {
     let verdict = match (row.passed(), &row.found) {
         (false, _) => "FAILED",
         (true, Some(_)) => "found",
-        (true, None) if row.is_sample() => "sampled",
-        (true, None) if row.has_limits() => "searched in part",
-        (true, None) => "exhausted",
+        (true, None) => Extent::of(row).label(),
     };
     let (count, unit) = (thousands(row.searched.count()), row.counted_unit());
     format!(

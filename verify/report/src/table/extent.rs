@@ -1,0 +1,76 @@
+//! How much of a model's behaviour its search has covered, and the words for that.
+//! `cargo verify-small` has the same words, in `core/small/tests/loom/wording.rs`.
+
+use super::{ModelRow, Searched};
+
+/// The extents, from the strongest claim to the weakest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Extent {
+    /// Every interleaving, from start to end.
+    Complete,
+    /// Every interleaving of the phase in which the threads race.
+    OnePhase,
+    /// A fixed list of inputs, faults or scenarios, each on one schedule.
+    CaseList,
+    /// Every order of messages, within the bounds of an exploration.
+    Bounded,
+    /// Random scenarios, each on one schedule.
+    Sample,
+    /// Less than the model was written to cover. The run then passes only in part.
+    Partial,
+}
+
+/// The limits that are part of a model's design, by how their texts begin. The texts are keys in
+/// `--json`, so they do not change. Any other limit makes a search partial.
+const DESIGNED_LIMITS: [(&str, Extent); 5] = [
+    ("the search stops when each racing thread", Extent::OnePhase),
+    ("the search runs from one wake-up", Extent::OnePhase),
+    ("the search of small nodes covers one", Extent::OnePhase),
+    ("the threads of a small node run in one", Extent::CaseList),
+    ("a fixed sample of random scenarios", Extent::Sample),
+];
+
+impl Extent {
+    pub(crate) fn of(row: &ModelRow) -> Extent {
+        let limits = row.bounds.keys().filter(|_| row.has_limits());
+        match limits.map(|limit| Extent::with_limit(limit)).max() {
+            Some(weakest) => weakest,
+            None if row.is_sample() => Extent::Sample,
+            None if matches!(row.searched, Searched::States { .. }) => Extent::Bounded,
+            None if row.has_one_thread() => Extent::CaseList,
+            None => Extent::Complete,
+        }
+    }
+
+    /// The extent of a search that has only this limit.
+    pub(super) fn with_limit(limit: &str) -> Extent {
+        let designed = DESIGNED_LIMITS
+            .iter()
+            .find(|(start, _)| limit.starts_with(start));
+        designed.map_or(Extent::Partial, |&(_, extent)| extent)
+    }
+
+    /// The result in a table.
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Extent::Complete => "complete",
+            Extent::OnePhase => "one phase",
+            Extent::CaseList => "case list",
+            Extent::Bounded => "bounded",
+            Extent::Sample => "sampled",
+            Extent::Partial => "in part",
+        }
+    }
+
+    /// The words after "hold" in the summary.
+    pub(super) fn phrase(self) -> &'static str {
+        match self {
+            Extent::Complete => "in every interleaving",
+            Extent::OnePhase => "in every interleaving of one phase",
+            Extent::CaseList => "in every listed case",
+            Extent::Bounded => "within the stated bounds",
+            Extent::Sample => "in a sample",
+            Extent::Partial => "in the searched part",
+        }
+    }
+}
