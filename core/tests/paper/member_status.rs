@@ -352,13 +352,16 @@ fn an_empty_node_that_is_removed_and_added_again_reports_no_removal() {
 fn a_member_that_returns_with_its_old_log_reports_only_its_next_removal() {
     let mut wrong = Vec::new();
     for kind in KINDS {
-        for bits in 0..8 {
-            let [has_storage_ids, misses_removal, has_snapshot] = [1, 2, 4].map(|it| bits & it > 0);
+        for bits in 0..16 {
+            let [has_storage_ids, misses_removal, has_snapshot, has_late_copy] =
+                [1, 2, 4, 8].map(|it| bits & it > 0);
             let cell = format!(
                 "{kind:?}, storage IDs: {has_storage_ids}, misses its removal: {misses_removal}, \
-                 snapshot: {has_snapshot}"
+                 snapshot: {has_snapshot}, late copy: {has_late_copy}"
             );
             let mut cluster = start(Some(kind), has_storage_ids);
+            let old_heartbeat = cluster.sent.iter().rfind(|message| message.to == NODE);
+            let late_copy = old_heartbeat.filter(|_| has_late_copy).cloned();
             if misses_removal {
                 Event::CutOff.happen(&mut cluster);
             }
@@ -378,6 +381,13 @@ fn a_member_that_returns_with_its_old_log_reports_only_its_next_removal() {
             let has_joined = (0..100).any(|_| {
                 receive(&mut cluster, 1);
                 is_reported |= cluster.raft(3).is_removed();
+                // The node trusts its first AppendEntries, so the copy must arrive after that.
+                if let Some(copy) = &late_copy
+                    && cluster.leader(3).is_some()
+                {
+                    cluster.arrive(copy.clone());
+                    is_reported |= cluster.raft(3).is_removed();
+                }
                 cluster.end(3) == cluster.end(1)
             });
             assert!(has_joined, "{cell}");
@@ -413,6 +423,34 @@ fn a_member_that_is_removed_while_it_catches_up_reports_it() {
             assert!(cluster.raft(3).is_removed(), "{kind:?}");
         }
     }
+}
+
+/// The node has heard no leader since its restart. The entry with its removal and the leader's last
+/// heartbeat arrive in any order, and may be duplicated.
+#[test]
+fn reordered_messages_do_not_hide_a_committed_removal() {
+    let mut wrong = Vec::new();
+    for kind in KINDS {
+        for bits in 0..16 {
+            let order = [0, 1, 2, 3].map(|place| (bits >> place) & 1);
+            let mut cluster = start(Some(kind), true);
+            cluster.deliver_all();
+            cluster.restart(3);
+            cluster.sent.clear();
+            let removal = change(&mut cluster, 1, &Change::Remove(NODE));
+            cluster.deliver_without(&[3]);
+            let mut sent = std::mem::take(&mut cluster.sent);
+            sent.retain(|message| message.to == NODE);
+            let messages = [&sent[0], &sent[sent.len() - 1]];
+            for number in order {
+                cluster.arrive(messages[number].clone());
+            }
+            if cluster.raft(3).is_removed() != (cluster.commit(3) >= removal) {
+                wrong.push((kind, order));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:?}");
 }
 
 /// A learner that never started gets `CatchingUp`, although waiting does not help it.

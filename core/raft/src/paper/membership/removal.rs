@@ -24,6 +24,11 @@ pub(super) struct JoinProgress {
     /// How far this node must catch up before a configuration that excludes it counts as its
     /// removal. Set by the first AppendEntries after the node starts.
     target: Option<JoinTarget>,
+    /// An alternative target for a member that starts behind its leader. The first AppendEntries
+    /// may be the last heartbeat after this node's removal, if it has overtaken earlier messages.
+    /// So this target has the lowest commit index that the same leader has sent. In return, it
+    /// requires all entries that the first message mentions, since they may add the node again.
+    if_reordered: Option<JoinTarget>,
     /// Whether this node's own log or snapshot shows that it was once added to the cluster.
     was_added: bool,
 }
@@ -35,7 +40,7 @@ struct JoinTarget {
     /// A lower bound on the end of the leader's log when the leader first contacted this node.
     end: Position,
     /// The leader's commit index when it contacted this node. Any removal of this node must have a
-    /// higher index, because a leader stops contacting a node once its removal is committed.
+    /// higher index, because a leader stops replicating to a node once its removal is committed.
     commit: u64,
 }
 
@@ -48,6 +53,11 @@ impl Raft {
     /// - It is not an initial member, and restarted after compacting its removal into a snapshot.
     /// - It is not an initial member, its data directory is not in the `Registry`, and it restarted
     ///   during the removal.
+    /// - The first AppendEntries after its start was the leader's last heartbeat, and it never
+    ///   received all the entries that this heartbeat reported as committed.
+    ///
+    /// A node that was removed and added again can return true while it catches up, if the first
+    /// AppendEntries after its start was a delayed one from before its removal.
     pub fn is_removed(&self) -> bool {
         let since = self.removed_since(self.id());
         self.membership.reported_removed || since.is_some_and(|since| self.follows_addition(since))
@@ -56,8 +66,10 @@ impl Raft {
     /// Whether the configuration at the index `since` is known to come after the entry that added
     /// this node to the cluster.
     fn follows_addition(&self, since: u64) -> bool {
-        match self.membership.join.0.target {
-            Some(target) => since > target.commit && self.log.last() >= target.end,
+        let join = &self.membership.join.0;
+        let is_past = |target: JoinTarget| since > target.commit && self.log.last() >= target.end;
+        match join.target {
+            Some(target) => is_past(target) || join.if_reordered.is_some_and(is_past),
             None => self.has_been_member(),
         }
     }
@@ -72,6 +84,12 @@ impl Raft {
     /// While a joining node's log is still empty, later messages raise the target, because the
     /// operator may have removed and re-added the node in the meantime.
     pub(crate) fn record_join_target(&mut self, prev_index: u64, leader_commit: u64) {
+        let term = self.term();
+        if let Some(target) = &mut self.membership.join.0.if_reordered
+            && target.end.term == term
+        {
+            target.commit = target.commit.min(leader_commit);
+        }
         let (known, is_empty) = (self.membership.join.0.target, self.log.last().index == 0);
         if known.is_some() && (!is_empty || self.has_been_member()) {
             return;
@@ -82,7 +100,7 @@ impl Raft {
         // A member that has merely restarted does not wait for that, because the leader could
         // remove it and stop sending entries before it gets there.
         if is_empty || !self.has_been_member() || self.removed_since(self.id()).is_some() {
-            let (term, index) = (self.term(), prev_index);
+            let index = prev_index;
             target.end = target.end.max(Position { term, index });
             target.commit = target.commit.max(leader_commit);
         } else if prev_index > self.log.last().index {
@@ -90,6 +108,9 @@ impl Raft {
             // Ignore any removal up to the leader's commit index: if that removal were still in
             // effect, the leader would not be replicating to this node.
             target.commit = leader_commit;
+            let index = prev_index.max(leader_commit);
+            let end = Position { term, index };
+            self.membership.join.0.if_reordered = Some(JoinTarget { end, ..target });
         }
         self.membership.join.0.target = Some(target);
     }
