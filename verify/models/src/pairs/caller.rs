@@ -88,9 +88,6 @@ impl Caller {
     /// The node has stopped for this reason, which an operation has caused.
     pub(super) fn stopped(&self, why: &Stopped) -> String {
         let mut record = self.scene.record();
-        if record.may_drop_results && matches!(why, Stopped::Shutdown) {
-            return why.to_string();
-        }
         record.stop_reasons.push(why.to_string());
         let is_caused = match why {
             Stopped::Shutdown => record.is_stopped || record.is_over,
@@ -135,7 +132,6 @@ impl Caller {
                 self.scene.record().never_committed.extend(never);
             }
             Undecided::Stopped(why) => return self.stopped(why),
-            _ if self.scene.record().may_drop_results => {}
             _ => {
                 // A snapshot of a later leader may have replaced the entry.
                 let is_replaced = self.view().hard_state.term > self.begin().view.hard_state.term;
@@ -151,7 +147,6 @@ impl Caller {
     pub(super) fn unread(&self, why: &ReadError) -> String {
         match why {
             ReadError::Stopped(why) => return self.stopped(why),
-            ReadError::NoLeader if self.scene.record().may_drop_results => {}
             ReadError::NoLeader => assert!(
                 self.waited() > TIMEOUT,
                 "a read is given up before an election timeout has passed"

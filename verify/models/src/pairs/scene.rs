@@ -50,9 +50,6 @@ pub(super) struct Record {
     pub(super) stop_reasons: Vec<String>,
     /// Whether the model has caused a panic in a critical section or a receiving thread.
     pub(super) has_panicked: bool,
-    /// Whether the transport has panicked while sending. The sending thread then drops the results
-    /// that it was about to deliver, and those calls end with a generic error.
-    pub(super) may_drop_results: bool,
     /// The changes of the members that were reported as committed, and as undecided.
     pub(super) changes: (usize, usize),
     /// Whether an operation has happened that may cost the leader its term.

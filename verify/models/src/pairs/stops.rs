@@ -1,8 +1,7 @@
 //! Combines each call that can wait with each failure that stops a node.
 //!
 //! The failure must stop the node, every pending call must return, and all callers must get the
-//! same reason. There are two exceptions: a node may survive failed reads, and a call may end with
-//! a generic error if the transport panics while sending.
+//! same reason. The only exception is that a node may survive failed reads.
 //!
 //! The calls are checked once the node's threads have exited, before any further message or call.
 //! If the failing thread forgot to deliver their results, a later message or call would deliver
@@ -151,7 +150,6 @@ impl Trial {
             if failure == Failure::Panic && is_in_call || scene.world.choose([true, false]) {
                 return false;
             }
-            scene.record().may_drop_results = step == "sends";
             first.set((step, failure)).is_ok()
         };
         self.scene.member.host.fail_if(Box::new(fails));
