@@ -1,6 +1,7 @@
 //! The activity board: a table of what each thread is doing, which `biglock::Node::threads`
 //! reports. It serves only for diagnostics, and never affects a node's behaviour.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
@@ -45,11 +46,11 @@ impl Board {
         rows.leave();
         let at = rows.set(thread, Activity::Inside(section));
         if let Some(claim) = claim {
-            rows.0[at]
+            rows.active[at]
                 .claim
                 .get_or_insert_with(|| Arc::downgrade(claim));
         }
-        rows.0.swap(0, at);
+        rows.active.swap(0, at);
         self.is_held.store(true, Relaxed);
     }
 
@@ -63,10 +64,27 @@ impl Board {
         self.rows.lock().set(thread, activity);
     }
 
+    /// Records that `thread` waits for `what`, outside the monitor.
+    pub(crate) fn blocks(&self, thread: Thread, what: &'static str) {
+        let mut rows = self.rows.lock();
+        let at = rows.set(thread, Activity::WaitsFor(what));
+        let row = rows.active.remove(at);
+        rows.blocked.insert(thread.token, row);
+    }
+
+    /// Records that the wait of `thread`, which began after `section`, has ended.
+    pub(crate) fn unblocks(&self, thread: Thread, section: &'static str) {
+        let mut rows = self.rows.lock();
+        if let Some(claim) = rows.blocked.remove(&thread.token).and_then(|row| row.claim) {
+            let at = rows.set(thread, Activity::OutsideAfter(section));
+            rows.active[at].claim = Some(claim);
+        }
+    }
+
     pub(crate) fn clear(&self, thread: Thread) {
         self.rows
             .lock()
-            .0
+            .active
             .retain(|row| row.thread.token != thread.token);
     }
 
@@ -77,7 +95,7 @@ impl Board {
         if !is_held {
             rows.leave();
         }
-        let Rows(mut rows) = rows;
+        let mut rows = Vec::from_iter(rows.active.into_iter().chain(rows.blocked.into_values()));
         rows.retain(|row| !row.is_over());
         rows.sort_by_key(|row| (row.thread.name, row.thread.token));
         let show = |row: Row| ThreadActivity {
@@ -88,17 +106,23 @@ impl Board {
     }
 }
 
-/// One row per thread. The most recent holder of the big lock is kept first, because most lookups
-/// are for that thread.
+/// One row per thread.
 #[derive(Clone, Default)]
-struct Rows(Vec<Row>);
+struct Rows {
+    /// The most recent holder of the big lock is kept first, because most lookups are for that
+    /// thread.
+    active: Vec<Row>,
+    /// The callers that are blocked outside the monitor, by token. There may be thousands, so they
+    /// are kept out of the list that each critical section searches.
+    blocked: BTreeMap<u64, Row>,
+}
 
 impl Rows {
     /// Marks the most recent lock holder as having left its critical section, if its row still
     /// shows it inside.
     #[inline]
     fn leave(&mut self) {
-        if let Some(Row { activity, .. }) = self.0.first_mut()
+        if let Some(Row { activity, .. }) = self.active.first_mut()
             && let Activity::Inside(section) = *activity
         {
             *activity = Activity::OutsideAfter(section);
@@ -109,19 +133,19 @@ impl Rows {
     #[inline]
     fn set(&mut self, thread: Thread, activity: Activity) -> usize {
         let Some(at) = self
-            .0
+            .active
             .iter()
             .position(|row| row.thread.token == thread.token)
         else {
-            self.0.retain(|row| !row.is_over());
-            self.0.push(Row {
+            self.active.retain(|row| !row.is_over());
+            self.active.push(Row {
                 thread,
                 activity,
                 claim: None,
             });
-            return self.0.len() - 1;
+            return self.active.len() - 1;
         };
-        self.0[at].activity = activity;
+        self.active[at].activity = activity;
         at
     }
 }
@@ -186,7 +210,24 @@ mod tests {
             board.leaves();
             assert_eq!(shown(&board), []);
         }
-        assert_eq!(board.rows.lock().0.len(), 1);
+        assert_eq!(board.rows.lock().active.len(), 1);
+    }
+
+    #[test]
+    fn blocked_callers_are_shown_but_not_searched() {
+        let (board, callers) = (Board::new(), [Outside::claim("a"), Outside::caller()]);
+        for caller in &callers {
+            enter(&board, caller, "watch");
+            board.leaves();
+            board.blocks(caller.thread, "a leader");
+        }
+        let waits = Activity::WaitsFor("a leader");
+        assert_eq!(shown(&board), [("a", waits), ("caller", waits)]);
+        assert!(board.rows.lock().active.is_empty());
+        for caller in &callers {
+            board.unblocks(caller.thread, "watch");
+        }
+        assert_eq!(shown(&board), [("a", Activity::OutsideAfter("watch"))]);
     }
 
     #[test]
@@ -200,7 +241,7 @@ mod tests {
             drop(outside);
             assert_eq!(shown(&board), []);
         }
-        assert_eq!(board.rows.lock().0.len(), 1);
+        assert_eq!(board.rows.lock().active.len(), 1);
     }
 
     #[test]

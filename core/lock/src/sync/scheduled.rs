@@ -387,6 +387,10 @@ impl Board {
 
     pub(crate) fn set(&self, _: Thread, _: Activity) {}
 
+    pub(crate) fn blocks(&self, _: Thread, _: &'static str) {}
+
+    pub(crate) fn unblocks(&self, _: Thread, _: &'static str) {}
+
     pub(crate) fn clear(&self, _: Thread) {}
 
     pub(crate) fn read(&self) -> Vec<ThreadActivity> {

@@ -329,3 +329,49 @@ fn callbacks_run_first_and_cells_are_filled_from_the_last() {
     assert_eq!(reply, Reply::Command(Bytes::from("ran 1 of 1")));
     assert!(!Completion::Nothing(Box::new(())).is_call());
 }
+
+/// The applicable index falls if an on-disk state machine must wait for a received snapshot.
+#[test]
+fn a_read_can_time_out_again_if_the_applicable_index_falls() {
+    let mut desk = Desk::default();
+    desk.reads("earlier", 1, 5, second(1));
+    desk.pending.update_read_timers(6);
+    desk.reads("later", 2, 6, second(2));
+    for (applicable, deadline) in [(6, None), (5, Some(second(2))), (4, Some(second(1)))] {
+        desk.pending.update_read_timers(applicable);
+        assert_eq!(desk.pending.blocked_reads_end(applicable), deadline);
+    }
+    desk.pending.give_up_blocked_reads(4, second(2));
+    assert_eq!(desk.results(), ["earlier: NoLeader", "later: NoLeader"]);
+}
+
+#[test]
+fn the_queue_of_proposals_behaves_like_a_sorted_list() {
+    let mut random = fastrand::Rng::with_seed(0);
+    let (mut queue, mut list) = (Proposals::default(), Vec::new());
+    for term in 0..2000 {
+        let index = random.u64(1..20);
+        let place = list.partition_point(|old: &Position| old.index <= index);
+        let position = |proposed: Proposed| proposed.at;
+        match random.u8(..10) {
+            0 => assert!(
+                list.drain(..place)
+                    .eq(queue.take_up_to(index).map(position))
+            ),
+            1 => {
+                let taken = queue.take_after(index).into_iter().map(position);
+                assert!(list.drain(place..).eq(taken));
+            }
+            _ => {
+                let (at, caller) = (at(index, term), Responder::promise().0);
+                queue.insert(Proposed { at, caller });
+                list.insert(place, at);
+            }
+        }
+        let ends = [queue.first(), queue.last()].map(|end| end.map(|proposed| &proposed.at));
+        assert_eq!(
+            (queue.len(), ends),
+            (list.len(), [list.first(), list.last()])
+        );
+    }
+}
