@@ -11,6 +11,7 @@ mod former_members;
 mod identity;
 mod lagging_registry;
 mod log_reader;
+mod obsolete_parts;
 mod one_position;
 mod running;
 mod salvage;

@@ -10,6 +10,7 @@ mod figure_2;
 mod foreign_learner;
 mod guards;
 mod identity;
+mod interrupted_snapshots;
 mod joining;
 mod leader_process;
 mod learner_delay;

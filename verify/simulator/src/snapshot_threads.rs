@@ -33,6 +33,8 @@ pub(super) struct FileWork {
     open: BTreeMap<Position, OpenSnapshots>,
     /// When the transfer thread last began a check of the files.
     checked: Time,
+    /// The index that was last passed to `discard_partial`.
+    covered: Option<u64>,
 }
 
 impl FileWork {
@@ -76,7 +78,8 @@ enum Transfer {
     Send(OutgoingChunk),
     Read(EntriesToRead),
     Store(IncomingChunk),
-    Check,
+    /// Holds the index up to which a partly received snapshot is discarded first.
+    Check(Option<u64>),
 }
 
 impl Machine {
@@ -196,6 +199,7 @@ impl Machine {
         } else if !node.shared.has_chunks() {
             return false;
         }
+        let covered = node.shared.durable_snapshot();
         let chunks = self.section(context, |shared, now| shared.take_accesses(now, checks));
         let Chunks {
             to_send,
@@ -206,7 +210,7 @@ impl Machine {
         let all = to_send.into_iter().map(Transfer::Send);
         let all = all.chain(to_read.into_iter().map(Transfer::Read));
         let all = all.chain(to_store.into_iter().map(Transfer::Store));
-        let all = all.chain(checks.then_some(Transfer::Check));
+        let all = all.chain(checks.then_some(Transfer::Check(covered)));
         let node = self.node.as_mut().expect("a node that runs");
         node.files.open.retain(|last, _| sending.contains(last));
         node.files.transfers = all.collect();
@@ -272,7 +276,7 @@ impl Machine {
                     let node = self.node.as_mut().expect("a node that runs");
                     node.files
                         .transfers
-                        .retain(|next| matches!(next, Transfer::Check));
+                        .retain(|next| matches!(next, Transfer::Check(_)));
                 }
                 self.report(context, Thread::Transfer, move |shared, now| {
                     shared.chunk_written(now, &so_far, bytes.len(), written.map(drop));
@@ -284,7 +288,11 @@ impl Machine {
                     shared.take_work()
                 });
             }
-            Transfer::Check => {
+            Transfer::Check(covered) => {
+                if let Some(index) = covered.filter(|_| covered > node.files.covered) {
+                    node.files.covered = covered;
+                    store.discard_partial(index);
+                }
                 // For simulated files, the test itself reports a loss.
                 if self.disk.is_real() {
                     enforce(store.check_files());

@@ -160,6 +160,11 @@ impl SnapshotStore for SnapshotFiles {
         Ok(())
     }
 
+    fn discard_partial(&self, covered: u64) {
+        let partial = &mut self.files().partial;
+        partial.take_if(|(so_far, _)| so_far.head.last.index <= covered);
+    }
+
     fn check_files(&self) -> Result<(), StorageError> {
         if self.files().damaged == u64::MAX {
             Err(StorageError::new("the files are lost"))

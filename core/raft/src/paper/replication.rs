@@ -66,7 +66,7 @@ pub enum ProgressState {
     /// needs.
     Snapshot {
         /// The snapshot being sent. Once the follower has received part of it, the transfer
-        /// continues even if the leader takes a newer snapshot.
+        /// continues even if the leader takes a newer snapshot, unless the follower stays silent.
         snapshot: Snapshot,
         /// The snapshot's length in bytes if its data is in the `SnapshotStore`, or `None` if the
         /// data is in memory.

@@ -57,6 +57,8 @@ struct TransferIo {
 pub(super) struct DiskWatch {
     write: Option<Access>,
     transfer: Option<TransferIo>,
+    /// Whether the transfer thread's batch ends with a check of the storage's files.
+    pub(super) ends_with_check: bool,
     pub(super) step_downs: StepDowns,
     condition: DiskCondition,
     /// Whether a hang has been logged since the disk was last healthy. Prevents repeated warnings.
@@ -113,6 +115,13 @@ impl DiskWatch {
             self.accesses_begin(now, remaining.saturating_sub(ended), 0);
             self.update(now);
         }
+    }
+
+    /// Ends all chunk writes of the transfer thread's batch, so that the ones it skips after a
+    /// failure do not look like a hung disk. The check of the files still runs, and is still timed.
+    pub(super) fn skip_chunks(&mut self, now: Time) {
+        self.accesses_end(now, usize::MAX);
+        self.accesses_begin(now, usize::from(self.ends_with_check), 0);
     }
 
     /// When the transfer thread's current I/O will count as hung, or `Time::NEVER` if it is idle.

@@ -7,9 +7,10 @@ use crate::lock::{Guarded, Monitor};
 use crate::node::WaiterKind::Election;
 use crate::node::{Digest, Job, ReadError, Responder};
 use crate::raft::{
-    Body, Change, HeartbeatRound, NodeId, Payload, Position, RoleKind, Term, Verdict, VoteResult,
+    Body, Change, Chunk, HeartbeatRound, NodeId, Payload, Position, RoleKind, SnapshotHead, Term,
+    Verdict, VoteResult,
 };
-use crate::{Config, Entry, MemoryStorage, Message, Outside, Stored};
+use crate::{Config, Entry, MemoryStorage, Message, Outside, StorageError, Stored};
 
 /// A state that stays broken is detected once. Later sections read the reason, and must not panic
 /// too.
@@ -393,4 +394,41 @@ fn a_leader_with_a_full_backlog_probes_the_target_of_a_transfer() {
     let last = state.raft.log().last().index;
     state.raft.test_target_disk(at, NodeId(2));
     assert_eq!(state.raft.log().last().index, last + 1);
+}
+
+#[test]
+fn a_check_of_the_files_is_still_timed_after_a_failed_chunk() {
+    for checks in [false, true] {
+        let mut state = follower();
+        state.raft.store_snapshots(0, None);
+        let head = SnapshotHead {
+            last: Position {
+                term: Term(1),
+                index: 5,
+            },
+            time: Time::ZERO,
+            members: state.raft.members().clone(),
+            length: 10,
+        };
+        for offset in 0..3 {
+            let chunk = Chunk {
+                last: head.last,
+                head: (offset == 0).then(|| head.clone()),
+                offset,
+                bytes: vec![0].into(),
+            };
+            let beat = HeartbeatRound::default();
+            state.receive(
+                Time::ZERO,
+                from_leader(Body::InstallSnapshot { chunk, beat }),
+            );
+        }
+        let first = state.take_accesses(Time::ZERO, checks).to_store.remove(0);
+        let full = StorageError::no_room("the disk is full");
+        state.chunk_written(Time::ZERO, &first.so_far, 1, Err(full));
+        state.upkeep(Time::from_millis(2000));
+        assert_eq!(state.disk_watch.hangs(), checks);
+        state.finish_chunks(Time::from_millis(2000), 1);
+        assert!(!state.disk_watch.hangs());
+    }
 }

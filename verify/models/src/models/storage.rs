@@ -173,6 +173,14 @@ pub const MODELS: &[Model] = &[
         ..STORAGE
     },
     Model {
+        name: "storage-obsolete-part",
+        property: "a received snapshot is deleted once the current one covers it, and a newer one can still be completed",
+        threads: 2,
+        goals: &["a covered part is deleted", "a newer part is kept"],
+        body: races::obsolete_part,
+        ..STORAGE
+    },
+    Model {
         name: "storage-presence",
         property: "a segment that the storage itself replaces is not taken for a deleted one",
         threads: 2,

@@ -679,6 +679,11 @@ impl SnapshotStore for Host {
         self.files.complete(head)
     }
 
+    fn discard_partial(&self, covered: u64) {
+        places::assert_unlocked("discards a partial snapshot");
+        self.files.discard_partial(covered);
+    }
+
     fn check_files(&self) -> Result<(), StorageError> {
         self.access("checks the files", Failure::LostFiles)
     }

@@ -104,24 +104,28 @@ fn state(follower: &Progress) -> (u64, u64, Option<u64>, bool) {
 
 #[test]
 fn a_snapshot_without_progress_is_probed_and_not_sent_again() {
+    let heartbeat = |follower: &mut Progress, latest| {
+        follower.switch_snapshot(&snapshot(latest), None, false);
+        follower.loss_check()
+    };
     let sending = |confirmed| {
         let mut follower = asked();
         follower.begin_snapshot(snapshot(6), None);
         if let ProgressState::Snapshot { acked, sent, .. } = &mut follower.sending {
             (*acked, *sent) = (confirmed, Some(9));
         }
-        assert_eq!(follower.loss_check(Some(&snapshot(8)), None), None);
+        assert_eq!(heartbeat(&mut follower, 8), None);
         assert_eq!(state(&follower), (6, confirmed, Some(9), true));
         follower
     };
     // After the second heartbeat without progress, the latest snapshot replaces the current one.
     let mut follower = sending(0);
-    assert_eq!(follower.loss_check(Some(&snapshot(8)), None), None);
+    assert_eq!(heartbeat(&mut follower, 8), None);
     assert_eq!(state(&follower), (8, 0, None, true));
     // The current one is continued if a part has arrived, or if the other one is not newer.
     for (confirmed, latest) in [(4, 8), (0, 5)] {
         let mut follower = sending(confirmed);
-        let check = follower.loss_check(Some(&snapshot(latest)), None).unwrap();
+        let check = heartbeat(&mut follower, latest).unwrap();
         assert_eq!((check.offset, check.bytes.len()), (9, 0));
         assert_eq!(state(&follower), (6, confirmed, Some(9), true));
     }

@@ -303,3 +303,36 @@ pub fn presence(world: &World) {
     });
     race(world, driver, steps);
 }
+
+/// The transfer thread discards what it has received, while the storage frees files or closes.
+pub fn obsolete_part(world: &World) {
+    const WHOLE: usize = 2 * CHUNK;
+    let mut driver = used(world, Layout::Filled);
+    driver.run(&[Put(20), Jobs]);
+    let covered = driver.expected.stored.log.before().index;
+    // The index of the received snapshot, the bytes that have arrived, and the racing steps.
+    let cases: [(u64, usize, &[Step]); 4] = [
+        (covered, CHUNK, &[Jobs]),
+        (covered, CHUNK, &[Close]),
+        (covered - 1, WHOLE, &[Jobs]),
+        (covered + 1, CHUNK, &[Jobs]),
+    ];
+    let (index, received, steps) = world.choose(cases);
+    let (store, folder) = (driver.opened().store.clone(), driver.folder.clone());
+    let sent = snapshot(at(2, index), WHOLE);
+    receive(&*store, &sent, 0, received).expect("the disk is sound");
+    if received == WHOLE {
+        store.complete(&head(&sent)).expect("the disk is sound");
+    }
+    world.thread("transfer", move |_| {
+        store.discard_partial(covered);
+        if index > covered {
+            receive(&*store, &sent, received, WHOLE).expect("a newer part is kept");
+            store.complete(&head(&sent)).expect("a newer part is kept");
+            folder.world.reached("a newer part is kept");
+        } else if received < WHOLE && folder.list("received-", "").is_empty() {
+            folder.world.reached("a covered part is deleted");
+        }
+    });
+    race(world, driver, steps);
+}
