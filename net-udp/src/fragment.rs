@@ -15,7 +15,8 @@
 //!    follower needs entries in order. Heartbeats, votes and replies bypass the queue.
 //! 2. **Encode.** The sender thread (`transport/sender.rs`) takes one or more messages from the
 //!    queue, encodes them outside the transport's lock, and passes the bytes to the queue's
-//!    [`FragmentSender`].
+//!    [`FragmentSender`]. If the queue is empty and gets just one message of at most 16 KiB, the
+//!    thread that calls `send` normally does this itself, and sends the first fragments too.
 //! 3. **Handshake.** Before its first transfer, the `FragmentSender` exchanges a handshake with the
 //!    follower. The reply proves that the follower supports fragments and that datagrams of that
 //!    size get through. It also gives the size of the follower's receive buffer, and a first sample
