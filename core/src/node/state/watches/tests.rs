@@ -1,6 +1,6 @@
 //! Compares the queues with a plain list that checks every watch, on random histories of a cluster.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::sync::mpsc::channel;
 
@@ -45,7 +45,7 @@ fn random_step(random: &mut Rng, cluster: &mut Cluster) {
 
 #[test]
 fn each_watch_ends_when_a_check_of_all_watches_would_end_it() {
-    let (outside, mut ended_kinds) = (Outside::claim("test"), HashSet::new());
+    let (outside, mut ended_kinds) = (Outside::claim("test"), Vec::new());
     for seed in 0..20 {
         let (random, mut cluster) = (&mut Rng::with_seed(seed), Cluster::of(3));
         cluster.elect(1);
@@ -70,8 +70,9 @@ fn each_watch_ends_when_a_check_of_all_watches_would_end_it() {
             for ended in answered.try_iter() {
                 let (condition, deadline) = list.remove(&ended).unwrap();
                 assert!(condition.is_reached(raft, now, deadline), "seed {seed}");
-                if ended < number && now < deadline {
-                    ended_kinds.insert(discriminant(&condition));
+                let kind = discriminant(&condition);
+                if ended < number && now < deadline && !ended_kinds.contains(&kind) {
+                    ended_kinds.push(kind);
                 }
             }
             let mut due = Time::NEVER;
