@@ -79,9 +79,8 @@ impl Cluster {
         let earlier = log.before.index < election.log.before.index
             && log.last().index >= election.log.before.index;
         if unknown || earlier {
-            // Either nothing is known yet about this leader's log, or the given entries start
-            // before the known ones. Begin with the given entries, and append the known entries
-            // that follow.
+            // Merge `log` into what is known of this leader's log. Here, either nothing is known
+            // yet or `log` starts earlier, so begin with `log` and append any later known entries.
             let rest = std::mem::replace(&mut election.log, log.clone());
             for end in rest.ends {
                 if end > election.log.last() {

@@ -37,10 +37,12 @@ impl Step<'_> {
                 former.index, former.term
             ));
         }
-        // A candidate may request votes before its new term and vote are durable, provided that it
-        // cannot lose the log entries that the requests advertise. The log must be durable, so that
-        // it survives a crash. It must also end in the term that the node is leaving, so that no
-        // leader of that term or an earlier one can truncate it after a restart.
+        // A candidate may request votes before its new term and vote are durable, but only if it
+        // cannot lose the log that the requests advertise. A crash would put the node back in its
+        // old term, so there are two conditions:
+        // - The log, the old term and the old vote are durable.
+        // - The last entry is from the old term, so that no leader of that term or an earlier one
+        //   can truncate the log after the restart.
         let is_durable = self.node.durable == (self.node.term, self.node.vote)
             && self.node.log_durable >= last.index;
         if is_durable && last.index > 0 && last.term == self.node.term {

@@ -2,7 +2,7 @@
 //!
 //! | invariant | checked in |
 //! |---|---|
-//! | one leader per term, and one vote of each node | [`Cluster::step`] |
+//! | one leader per term, and one vote per node and term | [`Cluster::step`] |
 //! | log matching; a leader only appends; leader completeness | [`Cluster::step`] |
 //! | committed entries never change, and are the same on all nodes | [`Cluster::step`] |
 //! | a message contains only what is durable | [`Cluster::send`] |
@@ -12,14 +12,13 @@
 //! | a snapshot is the state after its entries | [`Reference::check`] |
 //! | a proposal that was reported as lost is never committed | [`Invariants::report_lost`] |
 //! | a read includes what was committed when it began | [`check_read`] |
-//! | only a leader or a vote delays an election | [`check_election_timer`] |
-//! | a message of another cluster has no effect | [`check_foreign_message`] |
+//! | only the leader or a granted vote resets the election timer | [`check_election_timer`] |
+//! | a message from another cluster has no effect | [`check_foreign_message`] |
 //!
 //! The loom models and the simulator run one execution at a time, and report its events to an
-//! [`Invariants`]. The explicit-state model checker (the explorer) has no single execution to
-//! report, because it caches each step and reuses the result in many executions. The explorer
-//! therefore calls this module's free functions directly, and itself tracks the state machine's
-//! state after each committed entry.
+//! [`Invariants`]. The explicit-state model checker (the explorer) cannot do that, because it runs
+//! each step once and reuses the result in many executions. It calls this module's free functions
+//! instead, and keeps its own record of the expected state after each committed entry.
 //!
 //! [`uses_latest_members`]: super::uses_latest_members
 
@@ -89,7 +88,8 @@ impl Invariants {
         self.nodes.remove(&id);
     }
 
-    /// Checks the start of a node or its next critical section, and records what it has committed.
+    /// Checks a node's state after it has started or run a critical section, and records any
+    /// entries that the node has newly committed.
     pub fn check_section(&mut self, raft: &Raft, stopped: bool, disk: &Stored) {
         let (watched, commit) = self.nodes.entry(raft.id()).or_default();
         let step = watched.step(&mut self.cluster, raft, stopped);
@@ -112,8 +112,9 @@ impl Invariants {
     pub fn check_send(&mut self, message: &Message, stored: Term) {
         enforce(self.cluster.send(message, stored));
         match *message.body.inner() {
-            // A ReadIndex request with this reserved ID is a version query, not a read. The reply
-            // carries a version in place of a log index, so it must not be checked for staleness.
+            // A ReadIndex request with the reserved ID `u64::MAX` is not a read: it asks which
+            // version the receiver supports. The reply's `index` field holds that version, so it
+            // must not be checked for staleness.
             Body::ReadIndex { read: u64::MAX } => {}
             Body::ReadIndex { read } => {
                 let committed = self.committed.last();
@@ -170,8 +171,7 @@ impl Invariants {
         committed.any(|other| other == *proposal)
     }
 
-    /// The highest commit index of any node. A node's commit index from before a restart is
-    /// ignored.
+    /// The highest current commit index of any node. The result can decrease when a node restarts.
     pub fn highest_commit(&self) -> u64 {
         let commits = self.nodes.values().map(|(_, commit)| *commit);
         commits.max().unwrap_or(0)
@@ -225,7 +225,7 @@ pub fn check_read(id: NodeId, index: u64, committed: u64) -> Result<(), String> 
 /// `message`.
 ///
 /// # Errors
-/// If another message has moved the deadline.
+/// If any other message changed the election deadline.
 pub fn check_election_timer(
     (deadline, hard_state): (Option<Time>, HardState),
     raft: &Raft,
@@ -257,9 +257,9 @@ pub fn check_foreign_message(old: &Raft, new: &Raft, message: &Message) -> Resul
         let log = (raft.before(), raft.log().last(), raft.latest_write());
         (log, raft.leader(), raft.election_deadline())
     };
-    // One effect is allowed. An `Introduction` message announces the ID of the sender's data
-    // directory, and a leader may note that ID in its role state even if the sender is in another
-    // cluster. The real member with the sender's node ID corrects the note later.
+    // An `Introduction` announces the ID of its sender's data directory. A leader may store that ID
+    // even if the sender is in another cluster, so allow the leader's state (`role`) to change. The
+    // real member that shares the sender's node ID later corrects the stored ID.
     let introduces = matches!(message.body, Body::Introduction(_));
     if state(old) == state(new) && (introduces || old.role() == new.role()) {
         return Ok(());

@@ -82,7 +82,7 @@ pub enum Action {
 pub struct Refused {
     /// The node that made the step.
     pub node: NodeId,
-    /// The broken rule of the paper, as a sentence.
+    /// A sentence that says which rule of the Raft paper the step violates.
     pub why: String,
     /// True if the step only lacks a precondition that another node could supply, such as a vote.
     /// The step may then become valid after more of that node's trace has been processed.
@@ -114,9 +114,10 @@ struct Node {
     log_durable: u64,
     /// The node's voter sets, each with the log index where it takes effect. The last is current.
     members: Vec<(u64, Vec<NodeId>)>,
-    /// The log index from which this node has known the voter set. A node that joined later does
-    /// not know the voters at earlier indexes. Compaction does not raise this index, because a
-    /// crash can take the node back to an older snapshot.
+    /// The lowest log index for which this node has ever known the voters, or `u64::MAX` if there
+    /// is none. A node that joined an existing cluster does not know the voters at earlier indexes.
+    /// Compaction does not raise this index, because a crash can take the node back to an older
+    /// snapshot.
     voters_since: u64,
     stopped: bool,
     /// True if the node is known to run with leader leases disabled. A follower that grants a lease
@@ -135,8 +136,9 @@ impl Node {
         self.voters_since = first.map_or(u64::MAX, |(since, _)| self.voters_since.min(*since));
     }
 
-    /// Section 6: "a server always uses the latest configuration in its log". A snapshot contains
-    /// the configuration of the entries that it replaced.
+    /// Checks that the real node's voters (`now.voters`) follow section 6 of the paper: "a server
+    /// always uses the latest configuration in its log". For compacted entries, the snapshot
+    /// supplies the configuration.
     fn check_voters(&self, id: NodeId, now: &TracedState) -> Result<(), Refused> {
         if self.voters() == now.voters {
             return Ok(());
@@ -186,14 +188,14 @@ pub struct Cluster {
     acked: BTreeMap<(Term, NodeId), u64>,
     /// The entries that at least one node knows to be committed.
     committed: Log,
-    /// The last entry that the leader of a term committed.
+    /// For each term, the last entry that the term's leader committed.
     committed_in: BTreeMap<Term, Position>,
-    /// The periods in which each node's steps were not recorded, as (first term, last term). The
-    /// last term is `None` until recording resumes. The checker may assume that the node took any
-    /// step during such a period.
+    /// The gaps in each node's trace, as (first term, last term). The last term is `None` until the
+    /// trace resumes. The checker may assume that the node took any step during a gap.
     silent: BTreeMap<NodeId, Vec<(Term, Option<Term>)>>,
-    /// For each term and node, every member that was in the node's configuration during that term.
-    /// The flag is true if the member was a voter at some point in the term.
+    /// Maps (term, node) to all members that the node had in its configuration during that term. A
+    /// member's flag is true if it was a voter at any point in the term. Used to check that the
+    /// node sends messages only to valid recipients.
     known_members: BTreeMap<(Term, NodeId), BTreeMap<NodeId, bool>>,
     /// Whether some nodes have no trace at all. The check may assume that they took any step.
     untraced_nodes: bool,
@@ -231,8 +233,9 @@ impl Cluster {
             .iter()
             .filter_map(|mark| Some((mark.at.index, mark.voters.clone()?)));
         let named: Vec<(u64, Vec<NodeId>)> = named.collect();
-        // Determine who the voters were just before the log's first entry. For a restarting node,
-        // one source is the list of voter sets that the node had before the restart.
+        // Find the voters as of the index just before the log's first entry. Prefer the cluster's
+        // committed history (`logged`). Failing that, use the node's current voters if its log has
+        // no membership change, or else the voters that it knew before the restart (`old`).
         let old = self.nodes.get(&id).map(|node| &node.members);
         let old = old.and_then(|old| old.iter().rfind(|(since, _)| *since <= now.before.index));
         // A node that joined the cluster does not know who the voters were before it was added.

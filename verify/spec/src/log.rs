@@ -15,7 +15,7 @@ pub struct Log {
 }
 
 impl Log {
-    /// The log of a node.
+    /// Extracts the abstract log from a node's traced state.
     pub fn of(node: &TracedState) -> Log {
         Log {
             before: node.before,
@@ -23,7 +23,7 @@ impl Log {
         }
     }
 
-    /// An empty log that follows this entry.
+    /// Creates an empty log that starts right after the position `before`.
     pub fn after(before: Position) -> Log {
         let ends = Vec::new();
         Log { before, ends }
@@ -63,8 +63,7 @@ impl Log {
             if self.term_at(index) != other.term_at(index) {
                 return index;
             }
-            // Finds the index at which a log's run of same-term entries ends, starting from the
-            // next entry.
+            // Returns the last index in `log` that has the same term as entry `index + 1`.
             let run = |log: &Log| {
                 let at = log.ends.partition_point(|end| end.index <= index);
                 log.ends.get(at).map_or(u64::MAX, |end| end.index)

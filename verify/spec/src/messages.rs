@@ -10,8 +10,8 @@ impl Cluster {
     /// created it. The caller must have passed all of the sender's earlier critical sections to
     /// [`step`](Cluster::step).
     ///
-    /// `stored` is the term on the sender's disk. The states passed to `step` do not contain that
-    /// term; they only say whether the current term and vote are both durable.
+    /// `stored` is the term on the sender's disk. The caller must supply it, because a traced state
+    /// does not show which term is on disk while a newer term or vote is waiting to be written.
     ///
     /// # Errors
     /// If the message reveals state that is not durable, or contradicts the sender's state.
@@ -22,9 +22,9 @@ impl Cluster {
         };
         self.check_recipient(message)?;
         let refuse = |why: String| Err(refused(from, why));
-        // Accept a vote request that was already recorded as valid when the sender's steps were
-        // checked. This must come before the durability check below, because some candidates may
-        // request votes before their new term is on disk (see `Step::timeout`).
+        // Accept a vote request that matches a campaign already recorded in `requests`. This must
+        // come before the durability check below, because some candidates may request votes before
+        // their new term is on disk (see `Step::timeout`).
         if let Body::RequestVote { last, .. } = message.body.inner()
             && self.requests.get(&(term, from)) == Some(last)
         {

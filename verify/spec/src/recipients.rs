@@ -21,8 +21,8 @@ impl Cluster {
     /// knew during the message's term.
     pub(super) fn check_recipient(&self, message: &Message) -> Result<(), Refused> {
         let Message { from, to, term, .. } = *message;
-        // Skip messages that carry no term. Also skip the check if the sender's member list is
-        // unknown. That is the case for trace files, which list the voters but not the learners.
+        // Skip the check for messages that carry no term (term 0), and if the sender's members were
+        // not recorded. Trace files cannot supply the members, because they omit the learners.
         let known = self.known_members.get(&(term, from));
         let Some(members) = known.filter(|_| term > Term(0)) else {
             return Ok(());

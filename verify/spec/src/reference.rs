@@ -24,7 +24,7 @@ pub struct Reference {
     founders: Option<Members>,
     /// The initial snapshot, if the cluster was restored from a backup.
     start: Option<Snapshot>,
-    /// Correct snapshots, by the index of their last entry.
+    /// Verified or trusted snapshots, keyed by their last included index.
     snapshots: BTreeMap<u64, Snapshot>,
 }
 

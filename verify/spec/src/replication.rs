@@ -166,9 +166,10 @@ impl Step<'_> {
         }
     }
 
-    /// Finds earlier leaders that could have sent `log` up to `index`, and returns their elections.
-    /// One critical section can handle messages from several terms, so new entries can come from
-    /// the leader of any term that the node left during this critical section.
+    /// One critical section can accept entries from a leader and then move on to a higher term. So
+    /// the node's new entries need not come from the leader of its current term. Returns the
+    /// elections of the terms that the node left in this critical section, keeping only those whose
+    /// leader's log matches `log` up to `index`.
     fn earlier<'a>(&'a self, log: &'a Log, index: u64) -> impl Iterator<Item = &'a Election> {
         let left = self.cluster.elections.range(self.since..self.node.term);
         left.map(|(_, election)| election)

@@ -20,11 +20,12 @@ struct Files {
     damaged: u64,
     /// The size in bytes of the largest snapshot that fits on the disk. `None` means no limit.
     room: Option<usize>,
-    /// Whether the first of two snapshots of one position is kept, instead of the second.
+    /// Decides what happens when a snapshot is added at the same log position as an existing one:
+    /// true keeps the existing snapshot, and false overwrites it.
     keeps_first: bool,
 }
 
-/// Fails if a snapshot of this length does not fit.
+/// Returns a disk-full error if a snapshot of `length` bytes exceeds the size limit `room`.
 pub fn check_room(room: Option<usize>, length: usize) -> Result<(), StorageError> {
     if room.is_some_and(|room| room < length) {
         Err(StorageError::no_room("the simulated disk is full"))
@@ -47,7 +48,8 @@ impl SnapshotFiles {
         }
     }
 
-    /// From now on, keeps the first of two snapshots of one position. A store may keep either.
+    /// From now on, adding a snapshot at the same log position as an existing one keeps the
+    /// existing snapshot instead of overwriting it. `SnapshotStore` allows both behaviours.
     pub fn keep_first(&self) {
         self.files().keeps_first = true;
     }

@@ -16,7 +16,7 @@ pub const UNSYNCED: usize = 3;
 #[derive(Clone, Default)]
 pub struct StateDisk(Arc<Mutex<VecDeque<Stored>>>);
 
-/// The content of the disk after a batch.
+/// The contents of the disk after one batch of entries has been applied.
 struct Stored {
     index: u64,
     state: Box<dyn FrozenState>,
@@ -55,8 +55,8 @@ impl StateDisk {
         self.batches().back().map_or(0, |last| last.index)
     }
 
-    /// Simulates a power failure by undoing the most recent batches of applied entries, at most
-    /// `many` of them. The oldest stored batch counts as fsynced, and is never undone.
+    /// Simulates a power failure by undoing up to `many` of the most recently applied batches. The
+    /// oldest stored batch counts as fsynced, and is never undone.
     pub fn undo(&self, many: usize) {
         let mut batches = self.batches();
         let kept = batches.len().saturating_sub(many).max(1);

@@ -6,7 +6,7 @@ use biglock::{HardState, Members, Message};
 
 use super::*;
 
-/// A node that has stored nothing.
+/// The state of a new node with an empty disk, in a cluster of three voters.
 pub(super) fn blank() -> TracedState {
     TracedState {
         hard_state: HardState::default(),
@@ -33,7 +33,7 @@ pub(super) fn mark(at: Position) -> Mark {
     Mark { at, digest, voters }
 }
 
-/// Three nodes and their states.
+/// The specification's state for a three-node cluster, and each node's last accepted state.
 struct Three {
     cluster: Cluster,
     nodes: BTreeMap<u64, TracedState>,
@@ -49,7 +49,8 @@ impl Three {
         Three { cluster, nodes }
     }
 
-    /// Offers a section of node `id` that makes this change.
+    /// Simulates a critical section in which node `id` applies `change` to its state and appends
+    /// `entries`. Returns the specification's verdict.
     fn try_step(
         &mut self,
         id: u64,
@@ -82,7 +83,7 @@ impl Three {
         assert!(why.contains(expected), "{expected:?} is not in {why}");
     }
 
-    /// Node 1 is a candidate in term 1, and node 2 votes for it. Both votes are durable.
+    /// Elects node 1 in term 1, with durable votes from nodes 1 and 2. Node 1 then appends entry 1.
     fn elected(&mut self) {
         self.step(1, &[], stand(1, 1));
         self.step(2, &[], vote(1, Some(1)));
@@ -93,7 +94,8 @@ impl Three {
         assert_eq!(leads, [Action::BecomeLeader, Action::ClientRequest(1)]);
     }
 
-    /// Node 3 leads term 2 with the assumed vote of this node, and has another first entry.
+    /// Elects node 3 in term 2, assuming that `voter` voted for it. Node 3 then appends its own
+    /// entry at index 1, which conflicts with node 1's entry from term 1.
     fn succeeded(&mut self, voter: u64) {
         self.step(3, &[], vote(1, None));
         self.step(3, &[], stand(3, 2));
@@ -187,8 +189,8 @@ fn a_vote_needs_a_log_that_is_up_to_date() {
     three.refused(2, "at least as up-to-date (5.4.1)", vote(2, Some(3)));
 }
 
-/// Figure 8: only node 1 has an entry of term 1. It leads again and replicates the entry to a
-/// majority.
+/// The scenario in figure 8 of the paper. Node 1 is re-elected in term 3, and only then replicates
+/// its entry from term 1 to a majority. It must not commit that entry by counting replicas.
 #[test]
 fn an_entry_of_an_earlier_term_is_not_committed_by_counting() {
     let mut three = Three::new();
@@ -213,7 +215,7 @@ fn an_entry_of_an_earlier_term_is_not_committed_by_counting() {
     });
 }
 
-/// Only entries that conflict with a request are deleted.
+/// A follower may delete entries only if they conflict with the leader's log.
 #[test]
 fn only_entries_that_conflict_are_deleted() {
     let mut three = Three::new();
@@ -223,7 +225,7 @@ fn only_entries_that_conflict_are_deleted() {
     three.refused(2, "only those that conflict are deleted (5.3)", |now| {
         now.log = vec![at(1, 1)]
     });
-    // The leader of term 2 has neither entry.
+    // The leader of term 2 has a different entry at index 1, so node 2 may now delete both entries.
     three.succeeded(2);
     let accepts = three.step(2, &[at(2, 1)], |now| {
         vote(2, None)(now);
@@ -236,7 +238,8 @@ fn only_entries_that_conflict_are_deleted() {
     );
 }
 
-/// A follower commits only entries that are known to equal the leader's (bug C7).
+/// A follower may commit only entries that are known to match the leader's log. Planted bug C7
+/// violates this rule.
 #[test]
 fn a_commit_is_learned_no_further_than_proved() {
     let mut three = Three::new();
@@ -314,12 +317,13 @@ fn message(from: u64, to: u64, term: u64, body: Body) -> Message {
     }
 }
 
-/// The term is on the disk.
+/// Checks an outgoing message, assuming that the message's term is already on the sender's disk.
 fn send(cluster: &Cluster, message: &Message) -> Result<(), Refused> {
     cluster.send(message, message.term)
 }
 
-/// Expects that node `from` must not send this to node 1 in `term`.
+/// Asserts that the specification forbids node `from` to send `body` to node 1 in `term`, with an
+/// error that contains `expected`.
 fn unsendable(cluster: &Cluster, (from, term): (u64, u64), body: Body, expected: &str) {
     let why = send(cluster, &message(from, 1, term, body)).expect_err(expected);
     assert!(why.why.contains(expected), "{expected:?} is not in {why}");
@@ -372,7 +376,7 @@ fn only_the_leader_sends_entries_and_only_its_own() {
     unsendable(1, append(at(1, 2)), "which is not in its log (5.3)");
 }
 
-/// A durable entry that the leader does not have is not acknowledged, whatever its index is.
+/// A follower may acknowledge an index only if its entry there is durable and matches the leader's.
 #[test]
 fn a_follower_acknowledges_what_equals_the_log_of_the_leader() {
     let mut three = Three::new();
@@ -391,7 +395,8 @@ fn a_follower_acknowledges_what_equals_the_log_of_the_leader() {
     three.step(2, &[], |now| now.log_durable = 1);
     let first = message(2, 1, 1, matched(1));
     send(&three.cluster, &first).expect("the entry is durable");
-    // Node 3 leads term 2 with another first entry. Node 2 keeps its own until it receives that.
+    // Node 3 leads term 2 with a different entry at index 1. Node 2 still has the entry from term 1
+    // there, so it must not acknowledge index 1 in term 2.
     three.succeeded(1);
     three.step(2, &[], vote(2, None));
     unsendable(
@@ -403,8 +408,8 @@ fn a_follower_acknowledges_what_equals_the_log_of_the_leader() {
     send(&three.cluster, &first).expect("a message of term 1 may leave late");
 }
 
-/// Entry 2 removes node 3 and is committed. A snapshot up to it, and a node that starts with that
-/// snapshot, must have the members as of entry 2.
+/// The committed entry 2 removes node 3. A snapshot that ends at entry 2 must therefore list only
+/// nodes 1 and 2. A node that installs the snapshot, or restarts from it, must use those members.
 #[test]
 fn a_snapshot_has_the_members_as_of_its_last_entry() {
     let mut three = Three::new();
@@ -475,7 +480,8 @@ fn a_snapshot_has_the_members_as_of_its_last_entry() {
     assert!(why.contains("(section 6)"), "{why}");
 }
 
-/// Entries of two leaders that arrive together are handled in one section.
+/// In a single critical section, a follower may accept an entry from the leader of term 1 and then
+/// enter term 2, whose leader lacks that entry.
 #[test]
 fn a_section_may_hear_leaders_of_two_terms() {
     let mut three = Three::new();
@@ -554,7 +560,7 @@ fn logs_are_compared_by_their_terms() {
         (log(&[at(1, 3), at(2, 5), at(4, 9)]), 10),
         (log(&[at(1, 3), at(2, 6)]), 6),
     ] {
-        // By the definition.
+        // Compute the expected result naively, by comparing the terms at every index.
         let same = |index: &u64| long.term_at(*index) == other.term_at(*index);
         let by_hand = (1..=9.min(other.last().index)).find(|index| !same(index));
         assert_eq!(by_hand.unwrap_or(other.last().index + 1), differs);
@@ -568,7 +574,7 @@ fn logs_are_compared_by_their_terms() {
     );
 }
 
-/// The TLA+ and the Rust form have actions of the same names.
+/// Each Rust `Action`, except `Compact`, has an action of the same name in `Raft.tla`.
 #[test]
 fn both_forms_have_the_same_actions() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("Raft.tla");
@@ -596,7 +602,8 @@ fn both_forms_have_the_same_actions() {
     }
 }
 
-/// Node 2 has the entry of term 1, and stands in term 2. Its write has not finished.
+/// Returns a cluster in which node 2 has one entry from term 1 and campaigns in term 2. Its new
+/// term and vote are not yet durable, and its log is durable up to index `log_durable`.
 fn stands_with_entry(log_durable: u64) -> Three {
     let mut three = Three::new();
     three.elected();

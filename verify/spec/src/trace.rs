@@ -30,7 +30,7 @@ pub struct Summary {
     pub records: u64,
     /// The number of records that correspond to at least one action of the specification.
     pub steps: u64,
-    /// The number of steps for each action, by its name.
+    /// How often each action of the specification occurred, keyed by the action's name.
     pub actions: BTreeMap<String, u64>,
     /// How many times a node's trace broke off without recording a shutdown.
     pub cut_short: u64,
@@ -380,8 +380,9 @@ mod tests {
         }
     }
 
-    /// The file of a node: for each run, the state at its start and after each section, with the
-    /// new entry, and then the stop.
+    /// Builds the trace file of node `id`. Each element of `runs` is one run of the process. It
+    /// lists the node's state at startup and after each critical section, along with the entry that
+    /// was added, if any. Every run ends with a shutdown record.
     fn file(id: u64, runs: &[&[(TracedState, Option<Position>)]]) -> (PathBuf, String) {
         let mut text = String::new();
         let mut write = |section: &str, now: &TracedState, new: Option<Position>| {
@@ -410,7 +411,7 @@ mod tests {
         now
     }
 
-    /// Node 1 leads term 1 and commits its first entry.
+    /// The trace file of node 1, which leads term 1 and commits its first entry.
     fn leader() -> (PathBuf, String) {
         let entry = at(1, 1);
         let stands = changed(&blank(), stand(1, 1));
@@ -429,7 +430,8 @@ mod tests {
         file(1, &[&run])
     }
 
-    /// Node 2 voted for node 1, has its entry, and has since been a candidate in term 2.
+    /// The state of node 2 after it has voted for node 1, stored node 1's entry, campaigned in term
+    /// 2, and restarted.
     fn follower() -> TracedState {
         changed(&blank(), |now| {
             stand(2, 2)(now);
@@ -455,7 +457,8 @@ mod tests {
         );
         assert!(message.ends_with(EACH_RUN), "{message}");
 
-        // Nothing is assumed for a node that had never run before.
+        // If node 2's trace starts from an empty disk, the trace is complete. The checker then must
+        // not assume that node 2 voted for node 1.
         let second = file(2, &[&[(blank(), None)]]);
         let Err(Wrong::Rule(why)) = check(&[leader(), second, third]) else {
             panic!("node 1 leads without a majority");
@@ -463,7 +466,8 @@ mod tests {
         assert!(why.contains("with 1 of the 2 durable votes"), "{why}");
         assert!(why.ends_with(EACH_RUN), "{why}");
 
-        // Nothing is assumed after a late beginning either: node 3 leads term 3 without votes.
+        // Node 2's trace starts in term 2, so the checker may assume its steps only up to that
+        // term. In particular, it must not assume that node 2 voted for node 3 in term 3.
         let follows = changed(&blank(), vote(2, None));
         let stands = changed(&follows, stand(3, 3));
         let leads = changed(&stands, |now| now.role = RoleKind::Leader);
@@ -483,8 +487,8 @@ mod tests {
         assert!(why.contains("leads term 3 with 1 of the 2"), "{why}");
     }
 
-    /// A node stops, runs without a trace, and runs with one again. Its disk has changes without a
-    /// record.
+    /// Node 2 runs untraced between two traced runs, so it restarts with disk contents that no
+    /// record explains. The error must mention an untraced run as a possible cause.
     #[test]
     fn a_life_without_a_trace_is_named_as_a_reason() {
         let first = [(blank(), None)];

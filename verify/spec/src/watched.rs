@@ -31,7 +31,8 @@ impl Watched {
     /// node's startup, and each later call as a step from the previous state.
     ///
     /// # Errors
-    /// If the specification does not allow the step, or it violates a property of [`Checkpoint`].
+    /// If the specification does not allow the step, or the step fails the single-node checks in
+    /// [`Checkpoint`].
     pub fn step(
         &mut self,
         cluster: &mut Cluster,
@@ -130,8 +131,8 @@ pub fn is_on_disk(raft: &Raft, disk: &Stored) -> Result<(), Refused> {
         );
         return Err(refused(raft.id(), why));
     }
-    // Terms never decrease along a log. So if the first and the last entry of a term are on the
-    // disk, all entries between them are, too.
+    // Check only the first and the last durable entry of each term. Terms never decrease along a
+    // log, so if the disk has those two entries, it also has all entries between them.
     let log = raft.log();
     let mut index = raft.durable_log();
     while let Some(term) = log.term_at(index).filter(|_| index > 0) {
