@@ -1,4 +1,4 @@
-//! The module names of earlier releases. Each module re-exports what replaced it.
+//! Keeps the module paths of earlier releases working, by re-exporting the renamed modules' items.
 
 #![allow(
     missing_docs,

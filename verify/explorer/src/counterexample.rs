@@ -10,8 +10,9 @@ use super::machine::Machine;
 
 /// Draws a counterexample: the path from the initial state to a property violation.
 ///
-/// `quiet` is set if the violation was found while checking that the cluster can recover. After the
-/// first `quiet` steps, all messages in transit are then lost, and no more faults occur.
+/// `quiet` is `Some(n)` if the violation was found while checking that the cluster can recover.
+/// That check begins after step `n` of `path`: it drops all messages in transit, and injects no
+/// more faults.
 pub fn diagram(
     cache: &mut Cache<'_>,
     path: &[Action],
@@ -97,8 +98,8 @@ fn without_receiver(text: &str, to: biglock::NodeId) -> String {
 
 /// The text that precedes the number in the `Display` and `Debug` output of a `NodeId`.
 const BEFORE_ID: [&str; 2] = ["node ", "NodeId("];
-/// The text that precedes a `Members` value in the specification's messages. Such a value is
-/// displayed with bare numbers, as in `101, 102 (learner), 103`.
+/// The phrases that precede a member list in the specification's error messages. They are needed to
+/// find the list's node IDs, which are printed as bare numbers: `101, 102 (learner), 103`.
 const BEFORE_MEMBERS: [&str; 2] = ["the members ", "log and snapshot are "];
 const BETWEEN_MEMBERS: [&str; 2] = [", ", " (learner), "];
 
@@ -188,7 +189,8 @@ fn facts(machine: &Machine) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Formats a log as the terms of its entries, with a letter for the entry type, as in `[1 1x 2m]`.
+/// Formats a log as the terms of its entries, with a letter for the entry type. For example,
+/// `[1 1x 2m]` is a no-op and a command from term 1, then a membership change from term 2.
 fn log(machine: &Machine) -> String {
     let log = machine.raft.log();
     let entries = log.iter().map(|(_, entry)| match &entry.payload {

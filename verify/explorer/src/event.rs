@@ -34,10 +34,10 @@ pub struct Action {
 /// with numeric IDs in place of references.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The message with this interned ID arrives. The flag is true if the node has had no recent
-    /// contact with a leader.
+    /// The message with this interned ID arrives. If the flag is true, the message arrives so late
+    /// that the node's last contact with a leader no longer counts as recent.
     Receive(u32, bool),
-    /// An election timeout passes.
+    /// The node's election timeout fires.
     Campaign,
     /// The election thread counts the votes.
     Count,
@@ -56,9 +56,11 @@ pub enum Event {
     Crash(bool),
     /// The node takes a snapshot.
     Snapshot,
-    /// The node starts the membership change with this index in `Order::changes`. If the search
-    /// models the node's background threads, values from 24 up instead encode the variants of the
-    /// private `Background` enum.
+    /// The node starts the membership change with this index in `Order::changes`.
+    ///
+    /// This variant also carries the events of the private `Background` enum, such as a background
+    /// thread finishing a job. In searches that model those threads, values from 24 up are such
+    /// events, not membership changes.
     Change(u8),
     /// The node starts a leadership transfer to the n-th node.
     Transfer(u8),
@@ -70,9 +72,9 @@ pub enum Event {
     WrongReport,
 }
 
-/// An internal event that occurs only in configurations with a [`Setup`](super::setup::Setup).
-/// Adding variants to the public [`Event`] would be a breaking change, so these events are encoded
-/// as unused values of [`Event::Change`].
+/// An event of a node's background threads or environment. Only searches that run nodes as in
+/// production (see [`Setup`](super::setup::Setup)) have these events. Adding variants to the public
+/// [`Event`] would be a breaking change, so they are encoded as unused values of [`Event::Change`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Background {
     /// The apply thread finishes its job.

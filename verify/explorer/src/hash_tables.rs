@@ -1,8 +1,9 @@
 //! Compact hash tables for 128-bit state hashes (*names*) and for integers. They use open
 //! addressing, and support neither removal nor iteration.
 //!
-//! The memory that these tables take limits the size of a search. hashbrown adds a control byte to
-//! each 16-byte slot, so for most sizes it would need 6 % more memory.
+//! These tables are custom because their memory use limits the size of a search. The standard
+//! library's tables (hashbrown) add a control byte to each 16-byte slot, so for most sizes they
+//! would need 6 % more memory.
 
 /// A set of *names*, which are 128-bit hashes of states.
 #[derive(Default)]
@@ -61,7 +62,7 @@ fn keep(name: u128) -> u128 {
     name.max(1)
 }
 
-/// A hash map from `u64` to `u32`. Keys are stored plus one, because zero marks an empty slot.
+/// A hash map from `u64` to `u32`. A slot stores `key + 1`, because zero marks an empty slot.
 #[derive(Default)]
 pub struct NumberMap {
     slots: Vec<(u64, u32)>,

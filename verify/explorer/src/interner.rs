@@ -22,12 +22,13 @@ use super::{Order, orders};
 
 /// The tables that all workers share.
 pub struct Interner {
-    /// The configuration.
+    /// The search configuration.
     pub order: &'static Order,
     /// The permutations of the node IDs that leave the initial state unchanged.
     pub renamings: Vec<Renaming>,
     pub(super) setup: Option<&'static Setup>,
-    /// Whether the configuration is one of [`orders::all`], and not a user's own.
+    /// True for a built-in search configuration ([`orders::all`]), and false for a user-defined
+    /// one.
     pub(super) is_built_in: bool,
     /// Messages from another cluster, to be misdelivered to the cluster under test. Holds an error
     /// if the other cluster violated a property while producing the messages.
@@ -61,9 +62,10 @@ pub fn name_of(machine: &Machine) -> u128 {
 
 /// Hashes a node's state once for each permutation of the node IDs in `renamings`.
 ///
-/// If `forget` is true, the hashes ignore the node's write sequence numbers. Pass true only if
-/// every write completes in the step that starts it. A write that stays in progress is identified
-/// by its sequence number, so two states with equal hashes could have different successors.
+/// If `forget` is true, the hashes ignore the sequence numbers of the node's disk writes, which
+/// merges more states. Pass true only if every write completes in the step that starts it.
+/// Otherwise, a pending write's sequence number becomes part of a later state, so two merged states
+/// could have different successors.
 pub(super) fn names_of(machine: &Machine, renamings: &[Renaming], forget: bool) -> Vec<u128> {
     let Machine {
         raft,
@@ -87,7 +89,7 @@ pub(super) fn names_of(machine: &Machine, renamings: &[Renaming], forget: bool) 
 }
 
 impl Interner {
-    /// Empty tables.
+    /// Creates empty tables for a search of the configuration `order`.
     pub fn new(order: &'static Order) -> Interner {
         Interner {
             order,
@@ -363,10 +365,12 @@ impl<'a> Cache<'a> {
         self.cached_step(node, event, false)
     }
 
-    /// Like `step`, but for checking that the cluster can recover: pre-vote requests arrive at a
-    /// time when all timers have expired (`MUCH_LATER`). A node refuses pre-votes for a while after
-    /// granting a vote. The simulated clock stands still, so the node would otherwise refuse
-    /// pre-votes forever, even if the candidate that it voted for is down.
+    /// Like `step`, but used while checking that the cluster can recover.
+    ///
+    /// After granting a vote, a node refuses pre-votes for a while. The simulated clock stands
+    /// still, so the node would refuse them forever, even if the candidate that it voted for is
+    /// down. This function therefore delivers pre-vote requests at the time `MUCH_LATER`, when all
+    /// timers have expired.
     pub(super) fn recovery_step(&mut self, node: u32, event: Event) -> usize {
         let body = |message| self.message(message).value.message.body.inner();
         let much_later = match event {

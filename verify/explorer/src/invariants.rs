@@ -86,7 +86,8 @@ pub const GOALS: &[&str] = &[
     "a snapshot is installed during a pre-vote",
 ];
 
-/// If `message` is a reply, returns the role in which a node sends the matching request.
+/// If `message` is a reply, returns the role that its receiver had when it sent the request. For
+/// example, a `VoteReply` answers a candidate.
 pub fn asked_as(message: &Message) -> Option<RoleKind> {
     match message.body.inner() {
         Body::PreVoteReply { .. } => Some(RoleKind::PreCandidate),
@@ -244,7 +245,8 @@ impl Transition<'_> {
         *which(&mut self.edit(history).used) += 1;
     }
 
-    /// Checks which reachability goals the step's new messages satisfy, and adds them to `reached`.
+    /// Sets the bits in `reached` for the situations in `GOALS` that this step's new messages show,
+    /// such as a refused vote.
     fn note_messages(&self, reached: &mut u64) {
         for &number in self.fresh {
             let summary = (self.told)(number);
@@ -356,8 +358,8 @@ impl Transition<'_> {
         Ok(())
     }
 
-    /// Adds the reachability goals that depend on several nodes, such as a split vote, to
-    /// `reached`.
+    /// Detects the situations in `GOALS` that involve several nodes, such as a split vote, and sets
+    /// their bits in `reached`.
     fn notice(&self, reached: &mut u64) {
         let new = self.new;
         let rival = |other: &&&NodeSummary| other.lost && other.term == new.term;

@@ -1,6 +1,7 @@
 //! Models one node as the real `Raft` state machine plus a disk, and applies inputs to it.
 //!
-//! The checks in this file need only this node and its messages.
+//! This file checks only properties of a single node and its messages. Cluster-wide properties are
+//! checked in the `invariants` module.
 
 mod goals;
 mod start;
@@ -47,9 +48,11 @@ pub struct Machine {
     pub past: Past,
 }
 
-/// The history of a node's actions. When several paths lead to the same state, the search continues
-/// only one of them, and checks only that path against the specification. The history is therefore
-/// part of the node's state, which keeps paths with different histories apart.
+/// A record of a node's past terms, votes and leaderships, which is hashed with the node's state.
+///
+/// The search merges paths that reach the same state, and continues only one of them. But whether a
+/// later step is legal can depend on the path: a node may have sent a vote and then forgotten it.
+/// Hashing this record keeps such paths apart, so that each is checked against the specification.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Past {
     /// The latest term in which the node sent a message.
@@ -67,7 +70,8 @@ pub enum Input<'a> {
     Receive {
         /// The message.
         message: &'a Message,
-        /// Whether the node has had no recent contact with a leader.
+        /// If true, the message arrives so late that the node's last contact with a leader no
+        /// longer counts as recent.
         late: bool,
     },
     /// The node's election timeout fires.
@@ -184,8 +188,8 @@ impl Machine {
         self.step_with(order, input, LATE)
     }
 
-    /// Like `step`, but the caller chooses the arrival time (`late_time`) of a message whose `late`
-    /// flag is set.
+    /// Like `step`, but delivers a delayed message (`Input::Receive` with `late` set) at
+    /// `late_time` instead of at the default time `LATE`.
     pub(super) fn step_with(
         &self,
         order: &Order,
@@ -202,8 +206,9 @@ impl Machine {
         self.run(order, received, |step| step.input(input, late_time))
     }
 
-    /// Like `step`, but for a background event. `strays` are the messages from another cluster that
-    /// `Background::Strays` delivers.
+    /// Like `step`, but for a `Background` event, such as a background thread finishing its job. If
+    /// the event is `Background::Strays`, the node receives `strays`: messages from another
+    /// cluster.
     pub(super) fn background(
         &self,
         order: &Order,
@@ -381,7 +386,8 @@ struct Step<'a> {
     /// The time at which this step's message arrives, normally `now`. To simulate a node that has
     /// not heard from a leader recently, the arrival can be postponed to [`LATE`] or later.
     arrival: Time,
-    /// Whether work outside the lock completes in a separate step, rather than within this one.
+    /// Whether the node's disk writes and background jobs complete in later steps of the search,
+    /// rather than within this step.
     slow: bool,
     checkpoint: Checkpoint,
     machine: Machine,
@@ -457,7 +463,8 @@ impl Step<'_> {
                     now: self.now,
                     random: ATTEMPT,
                 };
-                // Discard the ballot. `Step::count` recreates it from the node's state when needed.
+                // Discard the returned `Ballot`, because it cannot be cloned with the search state.
+                // `Step::count` creates an equal one when it counts the votes.
                 let _ = self.section(|raft| raft.campaign(begin))?;
             }
             Input::Count => self.count()?,
@@ -527,8 +534,8 @@ impl Step<'_> {
                 let read = self.section(|raft| raft.read(at(now)))?;
                 return Ok(read.ok().map(|read| read.0));
             }
-            // Retry at `LATE`, one election timeout after the usual time `NOW`. The read request
-            // may itself have been sent at `LATE`, in which case no retry would be due at `NOW`.
+            // The explorer's clock has two values, `NOW` and `LATE`, and the read request may have
+            // been sent at either. Retry at `LATE`, so that the retry is due in both cases.
             Input::Retry => self.section(|raft| raft.retry(at(LATE)))?,
             Input::WrongReport => {
                 let ended = self.section(|raft| {
@@ -573,8 +580,8 @@ impl Step<'_> {
         Ok(!none)
     }
 
-    /// Runs the node's follow-up work, such as counting votes, writing and applying, unless the
-    /// configuration makes that work a separate event.
+    /// Runs the work that an input has triggered: counting votes, writing to disk and applying
+    /// entries. Work that is configured as slow stays pending, and completes in a later step.
     fn settle(&mut self) -> Result<(), String> {
         loop {
             if self.machine.has_won() && !self.order.slow_count {
@@ -617,9 +624,9 @@ impl Step<'_> {
 
     /// Counts the votes, as the election thread would.
     ///
-    /// Counting needs the `Ballot` token that `Raft::campaign` returned. Search states are cloned
-    /// and a ballot cannot be, so the token was discarded. Only a campaign can create a ballot, so
-    /// a throwaway node campaigns with the same term and attempt number to get an equal token.
+    /// `Raft::count_votes` needs the `Ballot` that `Raft::campaign` returned. That ballot was
+    /// discarded, because search states must be cloneable and a `Ballot` is not. Only a campaign
+    /// can create a ballot, so `ballot` gets an equal one by letting a throwaway node campaign.
     fn count(&mut self) -> Result<(), String> {
         let Some((term, attempt)) = self.machine.raft.campaign_running() else {
             return Ok(());

@@ -1,4 +1,5 @@
-//! The configurations: small clusters, each designed to exercise one kind of failure.
+//! The built-in search configurations: small clusters, each designed to exercise one kind of
+//! failure.
 //!
 //! Anything not listed in the bounds is unbounded: every message may be lost, delayed, duplicated
 //! or reordered, and a timeout may expire at any moment, up to the bound on campaigns. However, a
@@ -23,10 +24,11 @@
 //! - States that differ only in a node's `JoinProgress` also count as equal, so only one of them is
 //!   explored. That field decides whether a node that joined the cluster reports its own removal.
 //!
-//! The configurations in `shipped` run nodes as in production: with data directory identities,
-//! snapshot files, and (except in `orders-slow-follower`) entries that are read back from disk. In
-//! some of them, only one or two nodes take steps after the scripted opening. The configurations in
-//! `interrupted` use the same kind of node to test membership changes.
+//! The configurations in the `shipped` module run nodes as in production: with data directory
+//! identities, snapshot files, and (except in `orders-slow-follower`) entries that are read back
+//! from disk. A fixed script leads to the state from which the search starts. In some of these
+//! configurations, only one or two nodes take steps after that. The `interrupted` module uses the
+//! same kind of node to test membership changes.
 //!
 //! On a *slow* node, other events can happen while background work is in progress. That work is
 //! writing, applying, saving a snapshot, and reading or storing the data that a follower needs to
@@ -56,7 +58,8 @@ fn setups() -> impl Iterator<Item = &'static Setup> {
 }
 
 impl Order {
-    /// This configuration's `Setup`, if its nodes run with production settings.
+    /// Returns the extra settings (`Setup`) of a search that runs its nodes as in production, or
+    /// `None` for any other search.
     pub(super) fn setup(&self) -> Option<&'static Setup> {
         let mut all = setups().chain([&shipped::NEIGHBOUR]);
         all.find(|setup| setup.order.name == self.name)
@@ -111,8 +114,8 @@ static SMALL: LazyLock<Vec<Order>> = LazyLock::new(|| {
             order.start = &[&[Noop(1), Noop(2)], &[Noop(1), Noop(3)], ONE];
             order.committed = 1;
         }),
-        // Small messages split up the log, so the joining node can have the first entries while it
-        // still lacks the entry that lists the members.
+        // With a low message size limit, the log reaches the joining node in several messages. The
+        // node can then have the first entries, but not yet the entry that lists the members.
         smaller("orders-joining-by-snapshot-small", |order| {
             order.rules = &["figure-3-machine", "section-6"];
             order.small_messages = true;
@@ -190,7 +193,7 @@ const fn node(nth: u64) -> NodeId {
     NodeId(FIRST_NODE + nth)
 }
 
-// The rules that several configurations check.
+// Lists of rule IDs (see `Order::rules`) that several search configurations share.
 const ELECTIONS: &[&str] = &[
     "figure-3-election",
     "figure-3-completeness",

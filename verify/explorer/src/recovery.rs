@@ -6,12 +6,12 @@
 //! new command and commits it. This shows that one successful continuation exists. The simulator
 //! checks that a cluster finds one in time.
 //!
-//! The check runs once with all nodes, and once for each smaller set of survivors to which Raft
-//! promises progress (see `survivors`). There are two exceptions:
-//! - A configuration with a clock skips the check. Its clock stops at the last moment, so a lease
-//!   might never expire.
-//! - A user's own configuration is checked only with all nodes. Its initial logs need not be ones
-//!   that Raft can produce, so the promise may not apply.
+//! The check runs once with all nodes, and once for each smaller set of survivors for which Raft
+//! guarantees progress (see `survivors`). There are two exceptions:
+//! - Searches with an advancing clock skip the check. Their clock stops after a few ticks, so a
+//!   lease might never expire.
+//! - User-defined searches are checked only with all nodes. Their initial logs need not be ones
+//!   that Raft can produce, so the guarantee may not apply.
 //!
 //! Because the messages in transit are lost, the result depends only on the survivors' states. Each
 //! combination of survivor states is therefore checked only once.
@@ -49,9 +49,9 @@ const CAMPAIGNS_IN_A_ROW: [usize; 5] = [1, 1, 1, 3, 3];
 /// Why the cluster is stuck or which property it violated, and the steps that led to the failure.
 type Failure = (String, Vec<Action>);
 
-/// Checks that the cluster can elect a leader and commit from `state` with all nodes running.
-/// Built-in configurations are also checked with each majority that may survive alone. `settled`
-/// caches the hashes of the cases that have passed.
+/// Checks that the cluster can elect a leader and commit from `state` with all nodes running. In
+/// built-in searches, also checks each majority that must make progress while the other nodes stay
+/// down. `settled` caches the hashes of the cases that have passed.
 pub(super) fn check(
     cache: &mut Cache<'_>,
     state: &State,

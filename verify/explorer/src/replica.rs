@@ -15,7 +15,8 @@ use bytes::Bytes;
 pub struct Replica {
     /// An order-dependent hash of all applied entries.
     sum: u16,
-    /// The production session table, wrapped around a state machine that records each execution.
+    /// The production `Applier`, which deduplicates client requests. It wraps a state machine that
+    /// records each time a request is executed.
     served: Applier<Runs>,
 }
 
@@ -124,9 +125,9 @@ impl Replica {
         Ok(calls > runs.len() - before)
     }
 
-    /// Returns the snapshot `head` with this state as its data: a hash of the applied entries,
-    /// followed by the session state if there is any. The hash has two bytes, the minimum that lets
-    /// a snapshot be split into two messages.
+    /// Serialises this state into a snapshot, taking the metadata from `head`. The data is a hash
+    /// of the applied entries, followed by the session state if there is any. The hash is two bytes
+    /// long, the minimum that lets a snapshot be split into two messages.
     pub fn save(&mut self, head: Snapshot) -> Snapshot {
         let mut data = self.sum.to_be_bytes().to_vec();
         let outside = Outside::claim("apply");

@@ -45,8 +45,8 @@ pub struct State {
     pub nodes: [u32; MAX_NODES],
     /// The interned ID of the `History`: committed entries, pending reads and event counts.
     pub history: u32,
-    /// The interned ID of the abstract Raft specification's state. Different paths to the same
-    /// `State` can give different values here, so this field is ignored when deduplicating states.
+    /// The interned ID of the abstract Raft specification's state. This field is ignored when
+    /// deduplicating states, because it records history and so depends on the path taken.
     pub cluster: u32,
     /// The interned IDs of the messages in the network, in the order in which they were first sent.
     pub messages: Arc<[u32]>,
@@ -68,7 +68,7 @@ pub struct Found {
     /// The sizes of four tables, in this order: distinct node states, distinct messages, distinct
     /// histories, and states from which the cluster is known to be able to recover.
     pub sizes: [u64; 4],
-    /// The broken property, if there is one.
+    /// The counterexample, if the search found a property violation.
     pub broken: Option<Broken>,
     /// The shortest path to the goal that was passed to `search_for`, if the search reached it.
     pub reached: Option<Diagram>,
@@ -132,9 +132,9 @@ enum End {
 /// The effect of a step on the network.
 #[derive(Default)]
 struct Wire {
-    /// Messages that are sent for the first time.
+    /// The IDs of the messages that the step adds to the network.
     fresh: Vec<u32>,
-    /// Messages that can no longer have an effect.
+    /// The IDs of the messages that the step removes, because they will not be delivered again.
     dead: Vec<u32>,
 }
 
@@ -144,7 +144,8 @@ pub fn search(order: &'static Order, threads: usize, progress: impl Fn(u64)) -> 
     run(Interner::new(order), None, threads, progress)
 }
 
-/// Like [`search()`], but stops when a step reaches this goal.
+/// Like [`search()`], but stops at the first step that reaches the situation named `goal`, such as
+/// "a split vote".
 pub fn search_for(
     order: &'static Order,
     goal: &str,
@@ -450,8 +451,9 @@ impl<'a> Worker<'a> {
     }
 }
 
-/// For each permutation of the node IDs, the sum of the hashes of a state's nodes and messages.
-/// With sums, hashing a successor only takes subtracting and adding the parts that changed.
+/// The sum of the hashes of a state's nodes and messages, with one sum per permutation of the node
+/// IDs. A sum can be updated incrementally: to hash a successor state, subtract the hashes of the
+/// parts that the step removed, and add those of the new parts.
 type Sums = Vec<u128>;
 
 impl Cache<'_> {

@@ -32,8 +32,8 @@ pub(super) struct Setup {
     pub leases: &'static [u8],
     /// The nodes whose timeouts are a third of the usual ones.
     pub short_timeouts: &'static [u8],
-    /// The successive values of the nodes' shared clock, in milliseconds. Empty if there is no
-    /// clock.
+    /// The times that the nodes' shared clock steps through, as offsets in milliseconds. If the
+    /// list is empty, the clock does not advance.
     pub moments: &'static [u64],
     /// The ID of node 0's data directory. The directory of node `n` gets this ID plus `n`.
     pub first_folder: u64,

@@ -23,8 +23,8 @@ impl SnapshotDisk {
         self.complete.insert(last, data);
     }
 
-    /// Returns a copy of `snapshot` with the data from the matching snapshot file. If there is no
-    /// such file, the copy is unchanged.
+    /// Returns a copy of `snapshot` with its data loaded from the snapshot's file. If there is no
+    /// such file, the copy keeps the data that `snapshot` has in memory.
     pub fn whole(&self, snapshot: &Snapshot) -> Snapshot {
         let data = self.complete.get(&snapshot.last);
         Snapshot {
@@ -42,7 +42,7 @@ impl SnapshotDisk {
     /// it.
     ///
     /// # Errors
-    /// If the snapshot is no longer there.
+    /// If the snapshot's file has been deleted.
     pub fn read(&self, outgoing: OutgoingChunk) -> Result<Message, String> {
         let mut message = outgoing.message;
         let data = self.complete.get(&outgoing.last);

@@ -21,9 +21,10 @@ fn is_unchanged(old: &Raft, new: &Raft) -> bool {
 }
 
 /// Whether the node is the leader, or has recently heard from a leader that it believes is alive.
-/// The simulated clock normally stands still at `NOW`, and the search passes a later time to
-/// simulate a long silence. So the result is false at any other time, even for a leader, and always
-/// false in configurations whose clock advances.
+///
+/// Contact counts as recent only at the time `NOW`, where the simulated clock normally stands
+/// still. A later time simulates a long silence, so the result is then false, even for a leader. In
+/// searches with an advancing clock, every time is later than `NOW`.
 fn has_leader(raft: &Raft, now: Time) -> bool {
     now == NOW && raft.leader().is_some() && !raft.leader_has_ended()
 }

@@ -41,7 +41,8 @@ pub struct NodeSummary {
     pub could_snapshot: bool,
     /// Whether the node has read requests that can be retried.
     pub retries: bool,
-    /// Whether the node has scheduled a check of whether the leader's process has exited.
+    /// Whether the node's failure detector is scheduled to check if the leader's process has
+    /// exited.
     pub asks_for_leader: bool,
     /// Whether the node is transferring its leadership.
     pub transfers: bool,
@@ -63,7 +64,7 @@ pub struct MessageSummary {
     pub asks_to_read: bool,
     /// The candidate for which the sender has voted, if the message grants or requests a vote.
     pub vote: Option<NodeId>,
-    /// If the message is a reply, the role in which a node sends the matching request.
+    /// If the message is a reply, the role that its receiver had when it sent the request.
     pub answers: Option<RoleKind>,
     /// Whether the message refuses a vote, or tells a leader that its term is stale.
     pub refuses: bool,
@@ -152,11 +153,13 @@ impl MessageSummary {
 
     /// Whether the message will never be delivered again, and can be removed from the network.
     ///
-    /// A reply can be removed once the requesting node has changed its term or role, because the
-    /// node then ignores the reply. To test this assumption, `Order::late_answers` keeps such
-    /// replies, although refusals are kept only if `Order::noise` is set too. A request can be
-    /// removed once its term is older than the term on the receiver's disk, unless `Order::noise`
-    /// is set.
+    /// The rule depends on the kind of message:
+    /// - A request is removed once the receiver has a newer term on disk, unless `Order::noise` is
+    ///   set.
+    /// - A reply is removed once the receiver has changed its term or role since the request,
+    ///   because the receiver should then ignore the reply.
+    /// - `Order::late_answers` keeps such replies, to test that they really are ignored. With that
+    ///   option, a refusal is kept only if `Order::noise` is set too.
     pub fn is_dead(&self, receiver: &NodeSummary, order: &Order) -> bool {
         let term = self.message.term;
         let passed = term < receiver.durable;
@@ -174,17 +177,17 @@ impl MessageSummary {
         }
     }
 
-    /// Whether this message is a refusal or comes from an old term. The search delivers such
-    /// messages only if `Order::noise` is set. An old term does not count for an `Introduction`,
-    /// which has no real term, nor for a reply if `Order::late_answers` is set.
+    /// Whether the search delivers this message only if `Order::noise` is set. That applies to
+    /// refusals, and to messages with a stale term. The term is not checked for an `Introduction`,
+    /// which has no real term, or for a reply if `Order::late_answers` is set.
     pub fn is_noise(&self, receiver: &NodeSummary, order: &Order) -> bool {
         let late = order.late_answers && self.answers.is_some();
         self.refuses || self.message.term < receiver.term && !late && !self.registers(receiver)
     }
 
-    /// Whether this message announces the identity of its sender's data directory (an
-    /// `Introduction`) to a node that tracks such identities. These messages carry term 0 in place
-    /// of a real term, so they look stale but must not be dropped.
+    /// Whether this is an `Introduction` that the receiver can use to register the ID of the
+    /// sender's data directory. Only nodes that run as in production track these IDs. An
+    /// `Introduction` carries term 0, so it looks stale, but it must not be dropped.
     fn registers(&self, receiver: &NodeSummary) -> bool {
         matches!(self.message.body, Body::Introduction(_)) && receiver.machine.host().is_some()
     }

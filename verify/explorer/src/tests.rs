@@ -1,4 +1,5 @@
-//! Tests with clusters that are small enough to explore in every test run, and with wrong ones.
+//! Tests the explorer itself, on clusters that are small enough to search in every test run. One
+//! cluster starts in an invalid state on purpose, to produce a counterexample.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hash;
@@ -47,13 +48,13 @@ fn renaming_makes_nearly_six_states_of_three_nodes_one() {
     let plain = search_without_renaming(&SMALL, 2, |_| ());
     let ((states, _, depth), (all, _, same)) = (counts(&renamed), counts(&plain));
     assert_eq!(depth, same);
-    // Each of our states stands for at most six.
+    // Three node IDs have six permutations, so symmetry reduction merges at most six states.
     assert!(all <= 6 * states, "{states} cannot stand for {all}");
     assert!(all >= 5 * states, "{states} stand for only {all}");
 }
 
-/// Only the first node has the entry that counts as committed. So a leader that the others elect
-/// breaks leader completeness.
+/// An invalid initial state: entry 1 is declared committed, but only the first node has it. The
+/// other two nodes can therefore elect a leader that violates leader completeness.
 static LOSES_AN_ENTRY: Order = Order {
     name: "loses",
     start: &[&[First::Noop(1)], &[], &[]],
@@ -70,7 +71,8 @@ fn the_shortest_way_to_a_goal_is_drawn() {
     let Story::Nodes(journey) = &diagram.story else {
         panic!("lanes are nodes: {diagram:?}");
     };
-    // A timeout, a request, and a vote.
+    // The shortest election has three steps: a timeout fires, a vote request arrives, and the vote
+    // arrives.
     assert_eq!(journey.hops.len(), 3, "{}", diagram.text());
     assert!(diagram.text().ends_with("= reached: a leader\n"));
     let never = to("a transfer begins");
@@ -90,7 +92,7 @@ fn the_way_to_a_broken_law_is_drawn_with_every_message_on_it() {
     assert_eq!(diagram.broken, broken.message);
     assert_eq!(journey.begins, [(0, "term 1, log [1]".into())]);
     assert_eq!(journey.hops.len() as u64, broken.steps);
-    // Each message that arrives was sent before, from the sender to this receiver.
+    // Every arrival in the diagram must match an earlier send with the same sender and receiver.
     let mut arrived = 0;
     for (step, hop) in journey.hops.iter().enumerate() {
         let Cause::Arrives { from, text, .. } = &hop.cause else {
@@ -107,8 +109,8 @@ fn the_way_to_a_broken_law_is_drawn_with_every_message_on_it() {
         );
         arrived += 1;
     }
-    // At least a request and a vote arrive. The request to the third node, or the one to the first,
-    // is lost.
+    // The election needs one vote request and one vote to arrive. The candidate's other request is
+    // never delivered, but must still appear in the diagram.
     assert!(arrived >= 2, "{diagram:?}");
     let all = journey.hops.iter().flat_map(|hop| &hop.sends);
     assert!(all.filter(|sent| sent.arrives.is_empty()).count() > 0);
@@ -163,8 +165,9 @@ fn a_diagram_shows_terms_and_indexes_that_equal_node_ids() {
     assert!(!story.contains("node 10"), "{story}");
 }
 
-/// Runs a cluster with pre-votes, votes, entries and replies. Its nodes have the ids in `to`.
-/// Returns the names of all values under the renaming `back`.
+/// Runs a fixed scenario with pre-votes, elections and replication, with the node IDs permuted by
+/// `to`. Returns the hashes of all node states and messages, computed under the permutation `back`.
+/// If `back` is the inverse of `to`, the result should be the same for every `to`.
 fn story(to: &Renaming, back: &Renaming) -> Vec<u128> {
     let order = Order {
         pre_vote: true,
@@ -180,7 +183,8 @@ fn story(to: &Renaming, back: &Renaming) -> Vec<u128> {
     let act = |machines: &mut Vec<Machine>, nth: usize, input: Input<'_>| {
         let stepped = machines[nth].step(&order, input).expect("it holds");
         let mut all = super::interner::names_of(&stepped.machine, &[*back], true);
-        // The order of the other nodes depends on the ids.
+        // Sort the hashes, because the order in which a node sends to its peers depends on their
+        // IDs.
         let mut sent: Vec<u128> = stepped
             .sent
             .iter()
@@ -202,8 +206,8 @@ fn story(to: &Renaming, back: &Renaming) -> Vec<u128> {
         let (sent, all) = act(&mut machines, place(nth), input);
         names.extend(all);
         wire.extend(sent);
-        // The order in which a node replies depends on the ids. So all messages to the first node
-        // are delivered first, and so on.
+        // The order of `wire` depends on the node IDs. To get the same run for every permutation,
+        // choose the next message by its receiver's index before the permutation, lowest first.
         while !wire.is_empty() {
             let first = |nth: usize| {
                 let id = FIRST_NODE + place(nth) as u64;
@@ -225,8 +229,8 @@ fn story(to: &Renaming, back: &Renaming) -> Vec<u128> {
     names
 }
 
-/// Names do not depend on the ids of the nodes, for leaders with followers, candidates with votes,
-/// and members.
+/// Permuting a cluster's node IDs, and undoing the permutation while hashing, gives the original
+/// hashes. This covers the IDs in a leader's followers, a candidate's votes and the member list.
 #[test]
 fn names_do_not_depend_on_what_the_nodes_are_called() {
     let plain = story(&IDENTITY, &IDENTITY);
@@ -240,7 +244,9 @@ fn names_do_not_depend_on_what_the_nodes_are_called() {
     assert_ne!(story(&[1, 0, 2, 3, 4], &IDENTITY), plain);
 }
 
-/// A leader with two followers and a learner, one of which is sent a snapshot with members.
+/// Builds a leader's progress map, with the node IDs permuted by `to` and one follower in each
+/// `ProgressState`. The snapshot has a member list, so one map keyed by node ID is nested in
+/// another.
 fn followers(to: &Renaming, acked: u64) -> (BTreeMap<NodeId, Progress>, u64) {
     let id = |nth: usize| NodeId(FIRST_NODE + u64::from(to[nth]));
     let follower = |sending| Progress {
@@ -307,8 +313,8 @@ fn different_values_have_different_names() {
     assert_ne!(name_of(&machine), name_of(&other));
 }
 
-/// A name ignores the number of writes once all are durable, as long as `Raft` hashes its fields in
-/// the expected order.
+/// `forget_writes` finds the write sequence numbers by their position in the hashed fields of
+/// `Raft`. This test fails if those fields change so that it no longer finds the numbers.
 #[test]
 fn the_number_of_writes_is_forgotten() {
     let machine = Machine::start(&SMALL, 0, Default::default(), 0);

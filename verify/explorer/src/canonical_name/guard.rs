@@ -14,10 +14,12 @@ use super::Recording;
 /// The prefix of a node ID in `Debug` output.
 const NODE_ID: &str = "NodeId(";
 
-/// The types of queued disk reads, which may appear in a list although their first field is a node
-/// ID. Such lists are normally rejected, because the state hash could ignore their order. The hash
-/// does keep the order of any number of `OutgoingChunk`s, and of two `EntriesToRead`. In a longer
-/// list of `EntriesToRead`, the hash ignores the order of all elements but the last.
+/// The element types that are exempt from the check on lists. Both describe queued disk reads.
+///
+/// A list whose elements start with a node ID is normally rejected, because the state hash could
+/// ignore its order. The hash does preserve the order of `OutgoingChunk`s, and of up to two
+/// `EntriesToRead`. With three or more `EntriesToRead`, it ignores the order of all but the last,
+/// which is a known limitation.
 const QUEUED_WORK: [&str; 2] = ["EntriesToRead ", "OutgoingChunk "];
 
 /// Panics if the state hash would mistake a list in `value` for a set, or a number for a node ID.

@@ -96,8 +96,8 @@ impl Step<'_> {
         }
     }
 
-    /// Records the test coverage goals that are met by `message` arriving in the node's previous
-    /// state, regardless of how the node reacts.
+    /// Detects situations that a search may be required to reach, and that depend only on `message`
+    /// and the state in which it finds the node. Adds their names to `self.reached`.
     pub(super) fn note_arrival(&mut self, message: &Message) {
         let (was, reached) = (self.old, &mut self.reached);
         match *message.body.inner() {

@@ -12,14 +12,14 @@ use crate::replica::{self, Replica};
 use crate::snapshot_disk::SnapshotDisk;
 use crate::{First, Order};
 
-/// The initial members of this configuration.
+/// The cluster's initial members: the first `order.voters` nodes, all as voters.
 pub fn founders(order: &Order) -> Members {
     Members::voting((0..order.voters as u64).map(|nth| NodeId(FIRST_NODE + nth)))
 }
 
 impl Machine {
-    /// Starts the `nth` node of a configuration from `disk`. Any snapshot on the disk must have
-    /// been written by [`Replica`].
+    /// Starts the node with index `nth` from the contents of `disk`. If the disk has a snapshot, it
+    /// must be in the format of the explorer's state machine, [`Replica`].
     pub fn start(order: &Order, nth: usize, disk: Stored, lives: u8) -> Machine {
         Machine::start_with(order, nth, disk, SnapshotDisk::default(), lives)
     }

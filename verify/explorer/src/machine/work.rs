@@ -16,8 +16,8 @@ use crate::event::Background;
 use crate::replica::Replica;
 use crate::step_rules;
 
-/// A node's clock and background threads. Only configurations with a [`Setup`](crate::setup::Setup)
-/// model them.
+/// The state of a node's clock and background threads. These are modelled only in searches that run
+/// nodes as in production (see [`Setup`](crate::setup::Setup)).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Host {
     /// How many times the node's clock has advanced.
@@ -28,8 +28,8 @@ pub(crate) struct Host {
     applying: Option<(u64, Replica)>,
     /// The snapshot that the snapshot thread is saving.
     saving: Option<(SnapshotHead, Bytes)>,
-    /// The transfer thread's queue: snapshot chunks to send or store, and entries to read from
-    /// disk.
+    /// The queued disk I/O for follower catch-up: snapshot chunks to send or store, and log entries
+    /// to read.
     transfers: VecDeque<Transfer>,
 }
 
@@ -77,7 +77,8 @@ impl Machine {
                 .extend(entries.map(|(index, entry)| (index, entry.clone())));
             let kept = batch.keep_from.unwrap_or(u64::MAX)..=snapshot.last.index;
             host.kept.retain(|index, _| kept.contains(index));
-            // By log matching, entries that lead up to the snapshot's last entry are committed.
+            // Check that the retained entries are committed ones. By the log matching property,
+            // they are if they lead without a gap to the snapshot's last included entry.
             let term = host.kept.get(kept.end()).map(|entry| entry.term);
             let matches = kept.is_empty() || term == Some(snapshot.last.term);
             if !matches || kept.count() != host.kept.len() {
@@ -167,8 +168,8 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Runs a background event. `strays` are the messages from another cluster that
-    /// `Background::Strays` delivers.
+    /// Runs a `Background` event, such as a background thread finishing its job. If the event is
+    /// `Background::Strays`, checks that the node ignores `strays`: messages from another cluster.
     pub(super) fn background(
         &mut self,
         event: Background,
@@ -255,8 +256,9 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Checks that a received chunk of the snapshot at `last` cannot get mixed up with the node's
-    /// own snapshot of that position, whose bytes may differ.
+    /// Fails if the node writes a chunk of a received snapshot while it already has, or is saving,
+    /// a snapshot at the same log position `last`. Storage identifies snapshots only by position,
+    /// so it could mix up the two, and their bytes may differ.
     fn check_no_collision(&mut self, last: Position) -> Result<(), String> {
         let saving = self.host().saving.as_ref().map(|(head, _)| head.last);
         let latest = self.machine.raft.snapshot().map(|latest| latest.last);

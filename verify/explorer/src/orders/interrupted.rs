@@ -28,8 +28,8 @@ const ADD: &[Move] = &[On(0, Event::Change(0)), ALL, On(0, Beat), ALL];
 /// The leader appends an entry that promotes the learner (the second change in `Case::changes`).
 /// The messages that carry the entry are lost.
 const LOSE_PROMOTION: &[Move] = &[On(0, Event::Change(1)), Lose];
-/// Node 3 misses an entry. Nodes 1 and 2, the possible next leaders, then compact that entry into a
-/// snapshot. (Nodes are indexed from 0.)
+/// The fourth node (index 3) misses an entry. The second and third nodes then take snapshots, so
+/// whichever of them becomes the next leader must send the fourth node a snapshot.
 const COMPACT: &[Move] = &[
     On(0, Propose),
     WITHOUT_FOURTH,
@@ -54,9 +54,10 @@ struct Case {
     nodes: usize,
     voters: usize,
     opening: &'static [&'static [Move]],
-    /// The nodes that are paused during the search, and run only while checking that the cluster
-    /// can recover from a state. Pausing a new node keeps the search small, because the steps by
-    /// which it catches up from an empty log would multiply the number of states.
+    /// The indexes of the nodes that take no steps in the search itself. They still take part in
+    /// the check that the cluster can recover from each state. Listing a new node here keeps the
+    /// search small, because its steps to catch up from an empty log would multiply the number of
+    /// states.
     absent: &'static [u8],
     bounds: Bounds,
     changes: fn() -> Vec<Change>,

@@ -226,8 +226,8 @@ pub(super) static SETUPS: &[Setup] = &[
             ],
             ..THREE
         },
-        // The heartbeat replies that confirm a read are delayed until the other nodes have elected
-        // a new leader.
+        // The leader starts a read, and the followers reply to its heartbeats. While those replies
+        // are still in transit, the followers elect a new leader.
         opening: &[
             FOUND,
             &[

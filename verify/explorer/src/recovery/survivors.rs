@@ -47,8 +47,8 @@ pub(super) fn sets(cache: &Cache<'_>, state: &State) -> Vec<NodeSet> {
     let committed_term = |index: u64| Some(committed.get(index as usize - 1)?.entry.0);
 
     let (mut since, mut last_committed) = (0, NodeSet::first(order.voters));
-    // The voters of each uncommitted membership entry, as (index of the node with the entry,
-    // voters).
+    // The uncommitted memberships in the logs of nodes that have all committed entries. Each
+    // element is (index of the node, voters of the membership).
     let mut later = Vec::new();
     for (nth, &node) in state.nodes[..order.nodes].iter().enumerate() {
         let node = &cache.node(node).value;
@@ -97,7 +97,8 @@ mod tests {
     use crate::Order;
     use crate::interner::Interner;
 
-    /// The sets of survivors of three nodes with these logs. `02` is the first and the third node.
+    /// Returns the sets of nodes that must make progress on their own, in a three-node cluster with
+    /// the logs `start`. Each set is a string of node indexes: `02` means nodes 0 and 2.
     fn survivors(
         start: &'static [&'static [First]],
         committed: usize,

@@ -1,5 +1,5 @@
-//! Extends the search for configurations with a [`Setup`]: runs the scripted steps that precede the
-//! search (the *opening*), and adds background events to the possible actions.
+//! Extends the search for nodes that run as in production (see [`Setup`]). Runs the script that
+//! precedes the search (the *opening*), and adds background events to the possible actions.
 
 use biglock::Message;
 
@@ -22,12 +22,14 @@ pub(super) struct Opening {
     /// The property that the last step in `path` violated, if any.
     pub broken: Option<String>,
     in_transit: Vec<u32>,
-    /// The messages that were sent during the last part of the script.
+    /// The messages sent during the script's last part, which is the last slice in
+    /// `Setup::opening`.
     sent: Vec<u32>,
 }
 
-/// Runs the script that sets up the cluster `order`, and returns the messages sent during the
-/// script's last part. The caller misdelivers these messages to a different cluster.
+/// Produces messages from a second cluster, for the caller to misdeliver to the cluster under test.
+/// Runs the script (`Setup::opening`) of the configuration `order`, and returns the messages sent
+/// during the script's last part.
 pub(super) fn messages_of(order: &'static Order) -> Result<Vec<Message>, String> {
     let interner = Interner::new(order);
     let mut worker = Worker::new(&interner, None);
