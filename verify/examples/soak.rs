@@ -1,6 +1,6 @@
-//! Runs the lab suite with new seeds on all cores for a given time. Stops at the first failure and
-//! prints how to repeat it. A long run also fails if two features or faults never occurred
-//! together.
+//! Runs the simulator's tests (the lab suite) with new seeds on all cores for a given time. Stops
+//! at the first failure and prints how to reproduce it. A long run also checks coverage: it fails
+//! if some pair of features or faults was never tested together.
 //!
 //! ```text
 //! cargo run --release -p biglock-verify --example soak -- --minutes 60
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
         eprintln!("no test has {:?} in its name", options.filter);
         return ExitCode::FAILURE;
     }
-    // Short enough to type it.
+    // Limit the random seed to 32 bits, so that it is easy to type when reproducing a failure.
     let from = options.from.unwrap_or_else(|| fastrand::u64(..1 << 32));
     let cores = thread::available_parallelism().map_or(1, usize::from);
     println!(

@@ -1,16 +1,17 @@
-//! The same service with typical mistakes. Each version compiles and passes its tests, and a check
-//! finds the mistake.
+//! Variants of the account's methods with typical concurrency bugs. Each compiles and passes the
+//! single-threaded test, but a model check in `tests/interleave.rs` finds its bug.
 
 use biglock::{Outside, Undecided};
 
 use crate::{Account, Command, Failed, Known, Receipt};
 
 impl Account {
-    /// Reads the balance and then sets a new one. The balance may have changed before the vault
-    /// gets the command, because nothing connects the two steps (rule 5 of the locking advice).
+    /// Withdraws by reading the balance and then proposing a new balance. The bug is that another
+    /// client can change the balance between the two steps. See rule 5 of MIT 6.824's Raft locking
+    /// advice: check your assumptions again after releasing a lock.
     ///
     /// # Errors
-    /// If it is not known whether the command ran.
+    /// If the command was rejected or lost, or its outcome is unknown.
     pub fn withdraw_what_was_seen(
         &self,
         outside: &mut Outside,
@@ -23,11 +24,11 @@ impl Account {
         }
     }
 
-    /// Stores the balance of the receipt. The receipt of a later command may have been stored
-    /// before.
+    /// Withdraws, and always caches the balance from the receipt. The bug is that another thread
+    /// may already have cached a newer balance, which this method then overwrites.
     ///
     /// # Errors
-    /// If it is not known whether the command ran.
+    /// If the command was rejected or lost, or its outcome is unknown.
     pub fn withdraw_and_overwrite(
         &self,
         outside: &mut Outside,
@@ -44,10 +45,11 @@ impl Account {
         Ok(receipt.done)
     }
 
-    /// Sends the command again if its result is unknown. It may then run twice.
+    /// Deposits, and retries once if the outcome is unknown. The bug is that the retry uses no
+    /// session, so the deposit can be applied twice.
     ///
     /// # Errors
-    /// If it is not known whether the command ran.
+    /// If the last attempt was rejected or lost, or its outcome is unknown.
     pub fn deposit_again(&self, outside: &mut Outside, amount: u64) -> Result<Receipt, Failed> {
         match self.deposit(outside, amount) {
             Err(Failed::Undecided(Undecided::Unknown)) => self.deposit(outside, amount),
@@ -55,8 +57,8 @@ impl Account {
         }
     }
 
-    /// Updates the known balance and replies before the cluster has committed the command. The
-    /// command may never be committed.
+    /// Updates the cached balance and reports success without waiting for the commit. The bug is
+    /// that the withdrawal may never be committed.
     pub fn withdraw_before_it_is_committed(&self, outside: &mut Outside, amount: u64) -> bool {
         let covered = self.known.enter(outside, "book it", |known| {
             let rest = known.balance.checked_sub(amount);

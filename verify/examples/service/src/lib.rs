@@ -1,10 +1,13 @@
-//! A bank account on a replicated log: a small service around a [`Node`] whose threads are checked
-//! in every interleaving.
+//! A replicated bank account. This example shows how to build a small service around a [`Node`],
+//! and how to check every interleaving of the service's threads.
 //!
-//! Clients call from their own threads. The replicated [`Vault`] decides. A [`Monitor`] guards what
-//! this process knows of it, so reading the balance needs no message, and a client can sleep until
-//! there is enough money. `tests/interleave.rs` has the checks. [`broken`] has versions with
-//! typical mistakes, which the checks find. `tests/simulated.rs` runs the vault in a cluster.
+//! Clients call the account from their own threads. The replicated state machine, [`Vault`], holds
+//! the authoritative balance. This process caches the latest balance that it has seen in a
+//! [`Monitor`], so reading the balance needs no message, and a client can sleep until there is
+//! enough money.
+//!
+//! `tests/interleave.rs` has the model checks, and [`broken`] has typical bugs that they find.
+//! `tests/simulated.rs` runs the vault in a simulated cluster.
 
 pub mod broken;
 mod vault;
@@ -18,19 +21,20 @@ use biglock::{Node, ProposeError, SessionReply, SessionRequest, Undecided};
 
 pub use vault::{Command, Receipt, Vault};
 
-/// What this process knows of the vault.
+/// This process's cached view of the replicated state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Known {
     /// The balance in the latest receipt.
     pub balance: u64,
-    /// The number of that receipt.
+    /// The sequence number of the latest receipt.
     pub number: u64,
     /// Whether waiting clients should give up.
     pub closed: bool,
 }
 
 impl Known {
-    /// Takes over the receipt with the higher number, whichever arrives first.
+    /// Caches the receipt's balance, unless a newer one is already cached. Client threads can
+    /// report their receipts out of order.
     fn learn(&mut self, receipt: Receipt) {
         if receipt.number > self.number {
             self.number = receipt.number;
@@ -61,13 +65,13 @@ impl Guarded for Known {
     }
 }
 
-/// The account as clients use it. Threads can share it.
+/// The client interface to the account. It can be shared between threads.
 pub struct Account {
     node: Arc<Node>,
     known: Arc<Monitor<Known>>,
 }
 
-/// Why there is no receipt.
+/// The reason why a command returned no receipt.
 #[derive(Debug)]
 pub enum Failed {
     /// The command did not run: try another node, or try later.
@@ -77,8 +81,8 @@ pub enum Failed {
 }
 
 impl Account {
-    /// Creates an account on this node. `known` is `Monitor::new(Known::default())`, or a monitor
-    /// of the scenario in a check.
+    /// Creates an account on `node`. In production, pass `Monitor::new(Known::default())` as
+    /// `known`. In a model check, create the monitor with `Scenario::monitor` instead.
     pub fn new(node: Arc<Node>, known: Arc<Monitor<Known>>) -> Account {
         Account { node, known }
     }
@@ -86,23 +90,25 @@ impl Account {
     /// Deposits this amount.
     ///
     /// # Errors
-    /// If it is not known whether the command ran.
+    /// If the command was rejected or lost, or its outcome is unknown.
     pub fn deposit(&self, outside: &mut Outside, amount: u64) -> Result<Receipt, Failed> {
         self.run(outside, Command::Deposit(amount))
     }
 
-    /// Withdraws this amount if the balance is sufficient. The receipt states whether it was.
+    /// Withdraws `amount` if the balance is sufficient. The receipt's `done` field says whether the
+    /// money was withdrawn.
     ///
     /// # Errors
-    /// If it is not known whether the command ran.
+    /// If the command was rejected or lost, or its outcome is unknown.
     pub fn withdraw(&self, outside: &mut Outside, amount: u64) -> Result<Receipt, Failed> {
         self.run(outside, Command::Withdraw(amount))
     }
 
-    /// Opens a session, in which a repeated command runs once.
+    /// Opens a client session and returns its ID. Within a session, a retried command is applied at
+    /// most once.
     ///
     /// # Errors
-    /// If it is not known whether the session is open.
+    /// If the request was rejected or lost, or its outcome is unknown.
     pub fn open_session(&self, _: &Outside) -> Result<u64, Failed> {
         let patience = Duration::from_secs(3600);
         match self.ask(SessionRequest::Open { patience })? {
@@ -111,11 +117,11 @@ impl Account {
         }
     }
 
-    /// Deposits this amount once, as the first command of this session. If the result is unknown,
-    /// sends the command again with the same number.
+    /// Deposits `amount` at most once. This must be the first command in `session`. If the outcome
+    /// is unknown, retries once with the same sequence number, so that a duplicate is detected.
     ///
     /// # Errors
-    /// If the result is still unknown after the second attempt.
+    /// If the last attempt was rejected or lost, or its outcome is unknown.
     pub fn deposit_once(
         &self,
         outside: &mut Outside,
@@ -157,8 +163,9 @@ impl Account {
             .enter(outside, "note the receipt", |known| known.learn(receipt));
     }
 
-    /// Proposes a command and waits for the reply. It requires `Outside`, which is not available
-    /// while the monitor is held, so such a call does not compile.
+    /// Proposes a command and waits for the reply. The caller must not hold the monitor's lock
+    /// while waiting. The `Outside` parameter enforces this at compile time, because that token is
+    /// not available inside a critical section.
     fn propose(&self, _: &Outside, command: Command) -> Result<Receipt, Failed> {
         let proposal = self
             .node
@@ -168,14 +175,15 @@ impl Account {
         Receipt::decode(&reply).ok_or(Failed::Undecided(Undecided::Unknown))
     }
 
-    /// The latest balance that this process knows. It never returns to an earlier one.
+    /// The latest balance that this process has seen. It may be stale, but is never older than the
+    /// result of an earlier call.
     pub fn balance(&self, outside: &mut Outside) -> u64 {
         self.known
             .enter(outside, "look at the balance", |known| known.balance)
     }
 
-    /// Waits until the balance is at least this amount. Returns false if the account was closed
-    /// before.
+    /// Waits until the cached balance is at least `amount`. Returns false if the account is closed
+    /// before that happens.
     pub fn wait_for(&self, outside: &mut Outside, amount: u64) -> bool {
         self.known.enter(outside, "wait for money", |section| {
             section.wait_until((), "money", |known, _| {
@@ -190,7 +198,7 @@ impl Account {
         })
     }
 
-    /// Ends the wait of all clients.
+    /// Closes the account, which wakes all clients that are blocked in `wait_for`.
     pub fn close(&self, outside: &mut Outside) {
         self.known
             .enter(outside, "close", |known| known.closed = true);

@@ -1,34 +1,35 @@
-//! The replicated state: a balance and the number of commands.
+//! The replicated state machine, which holds a balance and counts the applied commands.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use biglock::{Applied, RestoreError, StateMachine};
 use bytes::Bytes;
 
-/// The commands.
+/// A command that changes the balance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Deposits this amount.
     Deposit(u64),
     /// Withdraws this amount if the balance is sufficient.
     Withdraw(u64),
-    /// Corrects the balance, for operators.
+    /// Overwrites the balance. Intended for corrections by an operator.
     Set(u64),
 }
 
-/// The reply of the vault.
+/// The state machine's reply to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// Whether the command changed the balance.
+    /// Whether the command succeeded. For example, a withdrawal fails if the balance is too low.
     pub done: bool,
-    /// The balance afterwards.
+    /// The balance after the command.
     pub balance: u64,
-    /// The number of commands up to this one. It gives receipts an order.
+    /// How many commands have been applied, including this one. A newer receipt has a higher
+    /// number.
     pub number: u64,
 }
 
-/// The state machine. Clones share the state: the node applies commands to one, and readers use
-/// another.
+/// The replicated state machine. Clones share the state, so the application can keep a clone to
+/// read from while the node applies commands.
 #[derive(Clone, Debug, Default)]
 pub struct Vault(Arc<Mutex<State>>);
 
@@ -39,13 +40,14 @@ struct State {
 }
 
 impl Vault {
-    /// The balance that this node has applied.
+    /// The balance after the commands that this node has applied so far.
     pub fn balance(&self) -> u64 {
         self.state().balance
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // The lock is held only briefly, and never while a monitor is used.
+        // A plain mutex is enough here, because it is held only briefly, and no thread uses a
+        // `Monitor` while holding it.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -96,7 +98,7 @@ impl Command {
         }
     }
 
-    /// Decodes a command of the log.
+    /// Decodes a command from a log entry's bytes. Returns `None` if they are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Command> {
         match read(bytes)? {
             [0, amount] => Some(Command::Deposit(amount)),
@@ -112,7 +114,7 @@ impl Receipt {
         numbers(&[self.done.into(), self.balance, self.number])
     }
 
-    /// Decodes a reply of the vault.
+    /// Decodes the state machine's reply. Returns `None` if it is malformed.
     pub fn decode(bytes: &[u8]) -> Option<Receipt> {
         let [done, balance, number] = read(bytes)?;
         Some(Receipt {

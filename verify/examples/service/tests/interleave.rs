@@ -1,5 +1,5 @@
-//! Checks the account in every interleaving: `cargo interleave`, `cargo interleave --list`, `cargo
-//! interleave deposed --show`.
+//! Checks the account in every thread interleaving. Run all checks with `cargo interleave`, list
+//! them with `cargo interleave --list`, or show one with `cargo interleave deposed --show`.
 
 #[cfg(not(biglock_loom))]
 compile_error!("this build has no model checker: run `cargo interleave`");
@@ -91,7 +91,7 @@ const CHECKS: &[Check] = &[
 
 type Withdraw = fn(&Account, &mut Outside) -> Result<bool, Failed>;
 
-/// The account with a balance of 10, on a leader.
+/// Starts a leader, and opens an account on it with a balance of 10.
 fn open(scenario: &Scenario) -> (Arc<Node>, Vault, Arc<Account>) {
     let vault = Vault::default();
     let node = scenario.leader(Setup::default(), vault.clone());
@@ -116,7 +116,7 @@ fn account_on(scenario: &Scenario, node: Arc<Node>) -> Arc<Account> {
 
 fn two_clients(scenario: &Scenario, withdraw: Withdraw) {
     let (_, _, account) = open(scenario);
-    // The amount that was paid, for the check. Not part of the program.
+    // The total paid out to clients. Only the invariant reads it; it is not part of the service.
     let paid = Arc::new(AtomicU64::new(0));
     let sum = paid.clone();
     scenario.invariant(move || {
@@ -182,7 +182,7 @@ fn deposed(scenario: &Scenario, withdraw: Withdraw) {
     let there = scenario.clone();
     scenario.thread("the end", move |outside| {
         there.depose(outside, &node);
-        // It had not stopped before.
+        // `shutdown` returns an error if the node had already stopped because of a failure.
         assert!(node.shutdown().is_ok());
     });
     scenario.finally(move || {
@@ -226,8 +226,8 @@ fn given_up(scenario: &Scenario) {
 
 type Deposit = fn(&Account, &mut Outside, u64) -> Result<Receipt, Failed>;
 
-/// Time may pass during a deposit. Then the node reports an unknown result, but may still commit
-/// the command.
+/// Advances the clock at any point during a deposit. The deposit can then time out with an unknown
+/// outcome and still be committed, so a careless retry would apply it twice.
 fn in_doubt(scenario: &Scenario, deposit: Deposit) {
     let vault = Vault::default();
     let node = scenario.leader(Setup::default().upkeep(), vault.clone());

@@ -1,5 +1,5 @@
-//! The same source with a real node and one thread. The broken versions pass, too, because a single
-//! thread does not show the mistakes.
+//! Runs the account on a real node, without the model checker and with a single client thread. The
+//! buggy variants in `broken` pass too, because their bugs need a race or a fault to show up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ fn money_comes_and_goes() {
         node.read_barrier().expect("it leads");
         assert_eq!(vault.balance(), 5);
 
-        // Every reply arrives immediately, so no command is repeated.
+        // No deposit times out here, so neither variant retries.
         let session = account.open_session(&outside).expect("it leads");
         for (number, deposit) in (1..).zip(deposits) {
             deposit(&account, &mut outside, session).expect("it leads");

@@ -1,4 +1,5 @@
-//! The vault in a simulated cluster, with partitions, crashes, snapshots and changes of members.
+//! Runs the `Vault` state machine in a simulated cluster, with partitions, crashes, snapshots and
+//! membership changes.
 
 use account::{Command, Receipt, Vault};
 use biglock_verify::simulator::ServiceTest;

@@ -37,7 +37,7 @@ fn main() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Starts a cluster of one node, with the folders of the program `notes`.
+/// Starts a single-node cluster in `folder`, with the same directory layout as the `notes` binary.
 fn start(folder: &Path, state: impl StateMachine + 'static) -> Result<Node, BoxError> {
     let storage = DiskStorage::open(folder.join("log"), 1)?;
     let transport = LocalNetwork::new().transport(1);
@@ -48,7 +48,8 @@ fn open(folder: &Path) -> Result<Notes, BoxError> {
     Ok(Notes::open(&folder.join("notes.sqlite"))?)
 }
 
-/// Adds notes of this length as long as `more` holds for their count, and returns that count.
+/// Adds notes of `length` bytes until `more(count)` returns false, where `count` is the number of
+/// notes proposed so far. Returns the final count.
 fn add(node: &Node, length: usize, more: impl Fn(usize) -> bool) -> Result<usize, BoxError> {
     node.wait_for_leader(TIMEOUT)?;
     let (text, mut waiting, mut count) = (Bytes::from(vec![b'x'; length]), VecDeque::new(), 0);
@@ -64,7 +65,7 @@ fn add(node: &Node, length: usize, more: impl Fn(usize) -> bool) -> Result<usize
     }
 }
 
-/// The baseline: each command is a synced transaction.
+/// The baseline state machine, which commits and fsyncs one SQLite transaction per command.
 struct OneByOne(Connection);
 
 impl StateMachine for OneByOne {
@@ -82,7 +83,8 @@ impl StateMachine for OneByOne {
     }
 }
 
-/// The median of five runs of a second, in commands of 100 bytes per second.
+/// Measures throughput in commands per second, with 100-byte commands. Returns the median of five
+/// one-second runs.
 fn rate<M: StateMachine + 'static>(
     state: impl Fn(&Path) -> Result<M, BoxError>,
 ) -> Result<f64, BoxError> {
@@ -119,7 +121,8 @@ fn throughput() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Fills a node with this many MiB. Then restarts it: as it is, and after a snapshot.
+/// Fills a node with `mebibytes` MiB of notes. Then measures its restart time, both before and
+/// after taking a snapshot.
 fn restarts(folder: &Path, mebibytes: usize) -> Result<(), BoxError> {
     let mut node = start(folder, open(folder)?)?;
     add(&node, LARGE_NOTE, |count| {
@@ -148,7 +151,8 @@ fn restarts(folder: &Path, mebibytes: usize) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Adds an empty node to the filled one. Each is a process of its own.
+/// Measures how long a new, empty node takes to catch up with the node whose data is in `folder`.
+/// Each node runs in its own process, so that its peak memory can be measured too.
 fn catch_up(folder: &Path) -> Result<(), BoxError> {
     let (nodes, empty) = (free_addresses(2), tempfile::tempdir()?);
     let leader = Process::start("node", &nodes[..1], 1, folder, 64 * MIB);

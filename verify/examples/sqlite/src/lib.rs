@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use biglock::{Applied, Bookmark, BoxError, Bytes, FrozenState, RestoreError, StateMachine};
 use rusqlite::{Connection, OpenFlags, OptionalExtension};
 
-/// With a write-ahead log, readers and snapshots do not block the writer. `NORMAL` makes each
-/// transaction atomic without a sync. If a power failure undoes some, the node applies them again.
+/// Configures the database and creates its tables. In WAL mode, readers and snapshots do not block
+/// the writer. With `synchronous = NORMAL`, a commit is atomic but not fsynced. If a power failure
+/// undoes recent transactions, the node reapplies their commands from the Raft log.
 const SETUP: &str = "
     PRAGMA journal_mode = WAL;
     PRAGMA synchronous = NORMAL;
@@ -17,7 +18,8 @@ const SETUP: &str = "
     CREATE TABLE IF NOT EXISTS bookmarks (entry INTEGER PRIMARY KEY, bytes BLOB NOT NULL);
 ";
 
-/// The start of a snapshot. Each note follows: its number (8 bytes), its length (4), its text.
+/// The magic bytes at the start of a snapshot. They are followed by the notes, each encoded as its
+/// number (8 bytes), the length of its text (4 bytes), and the text.
 const FORMAT: &[u8; 8] = b"notes 1\n";
 
 /// The state machine. It is the only writer of its database.
@@ -36,13 +38,14 @@ impl Notes {
         Ok(Notes { database, path })
     }
 
-    /// Changes a setting of SQLite, such as `max_page_count`.
+    /// Sets an SQLite pragma, such as `max_page_count`.
     pub fn set(&self, pragma: &str, value: &str) -> rusqlite::Result<()> {
         self.database.pragma_update(None, pragma, value)
     }
 
-    /// The transaction of the current batch. If the node stops before the end of the batch, SQLite
-    /// undoes it.
+    /// Returns the connection, after starting a transaction for the current batch of commands if
+    /// none is open. If the node stops before `end_batch` commits, SQLite rolls the whole batch
+    /// back.
     fn batch(&self) -> rusqlite::Result<&Connection> {
         if self.database.is_autocommit() {
             self.database.execute_batch("BEGIN IMMEDIATE")?;
@@ -50,7 +53,7 @@ impl Notes {
         Ok(&self.database)
     }
 
-    /// Replaces all notes, within the transaction of the batch.
+    /// Replaces all notes with those in `snapshot`, as part of the current batch's transaction.
     fn replace(&self, snapshot: &mut dyn Read) -> Result<(), BoxError> {
         let mut snapshot = BufReader::new(snapshot);
         if read_array(&mut snapshot)? != *FORMAT {
@@ -84,7 +87,8 @@ impl StateMachine for Notes {
     }
 
     fn try_apply(&mut self, _: Applied, text: &[u8]) -> Result<Bytes, BoxError> {
-        // SQLite takes the highest number plus one, so each node takes the same.
+        // SQLite gives the new row the highest existing number plus one. This is deterministic, so
+        // the note gets the same number on every node.
         let insert = "INSERT INTO notes (text) VALUES (?)";
         let number = self.batch()?.prepare_cached(insert)?.insert([text])?;
         Ok(number.to_string().into())
@@ -103,7 +107,8 @@ impl StateMachine for Notes {
 
     fn try_freeze(&mut self) -> Result<Box<dyn FrozenState>, BoxError> {
         let reader = Reader::open(&self.path)?;
-        // A transaction sees the database as it was at its first read.
+        // An SQLite transaction sees the database as of its first read, not as of `BEGIN`. So run a
+        // query now, to keep later writes out of the snapshot.
         reader.0.execute_batch("BEGIN")?;
         reader.count()?;
         Ok(Box::new(reader))
@@ -125,7 +130,7 @@ impl StateMachine for Notes {
         self.restore_from(&mut snapshot)
     }
 
-    // The trait requires these two, but a node calls only the forms that can fail.
+    // The trait requires `apply` and `snapshot`, but a node calls only the fallible `try_` methods.
 
     fn apply(&mut self, at: Applied, text: &[u8]) -> Bytes {
         self.try_apply(at, text).expect("the database works")
@@ -136,7 +141,7 @@ impl StateMachine for Notes {
     }
 }
 
-/// A connection for reads. It sees only complete batches.
+/// A read-only connection to the database. It never sees a partly applied batch of commands.
 #[derive(Debug)]
 pub struct Reader(Connection);
 

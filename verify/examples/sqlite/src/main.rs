@@ -1,4 +1,4 @@
-//! A node of the replicated notes over UDP, and its client.
+//! The `notes` binary. It runs either a node of the replicated notes service or a client, over UDP.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -53,7 +53,8 @@ fn run(arguments: &[&str]) -> Result<(), BoxError> {
             };
             return serve(config, addresses, Path::new(folder));
         }
-        // The client repeats a call until it has the reply. Its session runs the command once.
+        // The client retries until it gets a reply or times out. Its session deduplicates the
+        // retries, so the note is added at most once.
         ("add", [text]) => client()?.call(text.to_string())?,
         ("get", [number]) => client()?.read(number.to_string())?,
         ("count", []) => client()?.read("count")?,
@@ -70,7 +71,8 @@ fn serve(mut config: Config, addresses: Addresses, folder: &Path) -> Result<(), 
     }
     let id = config.id;
     let own = *addresses.get(&id).ok_or("NODES has no address for ID")?;
-    // The storage locks its folder, so no second process gets to the database.
+    // Open the storage first. It locks its directory, so a second process fails here, before it can
+    // touch the database.
     let storage = DiskStorage::open(folder.join("log"), id)?;
     let database = folder.join("notes.sqlite");
     let notes = Notes::open(&database)?;
@@ -86,7 +88,8 @@ fn serve(mut config: Config, addresses: Addresses, folder: &Path) -> Result<(), 
     Err(node.wait_until_stopped().into())
 }
 
-/// Answers a read. The transport has passed a read barrier before.
+/// Answers a client's read. The transport calls this only after a read barrier, so the result is
+/// linearizable.
 fn answer(reader: &Reader, question: &[u8]) -> Result<Bytes, BoxError> {
     Ok(match str::from_utf8(question)? {
         "count" => reader.count()?.to_string().into(),

@@ -1,5 +1,5 @@
-//! Kills nodes while clients add notes. In the end, each database must have exactly the notes that
-//! the clients added, under the numbers that they were told.
+//! Kills nodes while clients add notes. In the end, each database must contain exactly the notes
+//! that the clients added, each with the number that was returned to its client.
 
 mod processes;
 
@@ -18,11 +18,13 @@ fn kills_lose_and_double_nothing() {
     let kills = std::env::var("KILLS").map_or(6, |kills| kills.parse().unwrap());
     let (temporary, nodes) = (tempfile::tempdir().unwrap(), free_addresses(3));
     let folder = |id: usize| temporary.path().join(id.to_string());
-    // With so small a log, nodes often take, send and restore snapshots.
+    // Take a snapshot after only 4 KiB of log, so that nodes often take, send and restore
+    // snapshots.
     let start = |id| Some(Process::start("node", &nodes, id, &folder(id), 4096));
     let mut processes = [1, 2, 3].map(start);
 
-    // A client reports each reply, and stops after the first one that is no longer wanted.
+    // Each client signals on this channel after every reply. Dropping the receiver stops the
+    // clients.
     let (sender, replies) = mpsc::sync_channel(CLIENTS);
     let clients = (0..CLIENTS).map(|name| {
         let (mut client, sender) = (client(&nodes, 1..=3), sender.clone());
@@ -46,7 +48,8 @@ fn kills_lose_and_double_nothing() {
     };
     for kill in 0..kills {
         wait_for_replies();
-        // Every third time, all nodes are killed. Otherwise, two continue without the third.
+        // Every third round kills all nodes. The other rounds kill one node, and wait for the
+        // remaining two to make progress.
         let one = fastrand::usize(1..=3);
         let ids = if kill % 3 == 2 { 1..=3 } else { one..=one };
         for id in ids.clone() {
@@ -69,7 +72,8 @@ fn kills_lose_and_double_nothing() {
     }
     for id in 1..=3 {
         let reader = Reader::open(&folder(id).join("notes.sqlite")).unwrap();
-        // The node answers a read when it has caught up, unless the client turns to another one.
+        // Wait for this node to catch up. A read blocks until the node that serves it has caught
+        // up, but the client may switch to another node, so loop until this database is complete.
         let deadline = Instant::now() + Duration::from_secs(120);
         while reader.count().unwrap() < told.len() as i64 && Instant::now() < deadline {
             client(&nodes, [id]).read("count").unwrap();

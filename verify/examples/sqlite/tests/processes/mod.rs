@@ -1,4 +1,4 @@
-//! Nodes as processes of the program `notes`.
+//! Runs nodes as child processes, using the `notes` binary.
 
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, UdpSocket};
@@ -43,8 +43,8 @@ impl Drop for Process {
     }
 }
 
-/// Unused addresses. Their ports are below those that the system gives to clients, so that no
-/// client takes the port of a killed node.
+/// Finds `count` unused loopback addresses. Their ports are below the ephemeral range, so that the
+/// kernel cannot give a killed node's port to a client before the node restarts.
 pub fn free_addresses(count: usize) -> Vec<SocketAddr> {
     let ports = fastrand::u16(20_000..30_000)..32_000;
     let sockets = ports.filter_map(|port| UdpSocket::bind(("127.0.0.1", port)).ok());
@@ -52,7 +52,7 @@ pub fn free_addresses(count: usize) -> Vec<SocketAddr> {
     addresses.take(count).collect()
 }
 
-/// A client that knows the nodes with these numbers.
+/// Creates a client that is given only the addresses of the nodes in `ids`.
 pub fn client(nodes: &[SocketAddr], ids: impl IntoIterator<Item = usize>) -> Client {
     let servers = ids.into_iter().map(|id| (NodeId(id as u64), nodes[id - 1]));
     let mut config = ClientConfig::new(1, servers);
