@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_new_once() {
+    fn the_set_detects_duplicate_hashes() {
         let mut seen = NameSet::default();
         let names = (0..10_000_u128).map(|n| n * n * 977);
         assert!(names.clone().skip(2).all(|name| seen.insert(name)));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_stands_where_it_was_put() {
+    fn the_map_returns_the_inserted_values() {
         let mut index = NumberMap::default();
         assert_eq!(index.get(0), None);
         (0..10_000).for_each(|n| index.insert(n * 31, n as u32));

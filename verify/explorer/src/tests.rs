@@ -43,7 +43,7 @@ fn the_counts_do_not_depend_on_the_number_of_threads() {
 }
 
 #[test]
-fn renaming_makes_nearly_six_states_of_three_nodes_one() {
+fn symmetry_reduction_shrinks_a_three_node_search_nearly_sixfold() {
     let renamed = search(&SMALL, 2, |_| ());
     let plain = search_without_renaming(&SMALL, 2, |_| ());
     let ((states, _, depth), (all, _, same)) = (counts(&renamed), counts(&plain));
@@ -80,7 +80,7 @@ fn the_shortest_way_to_a_goal_is_drawn() {
 }
 
 #[test]
-fn the_way_to_a_broken_law_is_drawn_with_every_message_on_it() {
+fn a_counterexample_diagram_shows_every_message() {
     let broken = search(&LOSES_AN_ENTRY, 1, |_| ())
         .broken
         .expect("it breaks");
@@ -232,7 +232,7 @@ fn story(to: &Renaming, back: &Renaming) -> Vec<u128> {
 /// Permuting a cluster's node IDs, and undoing the permutation while hashing, gives the original
 /// hashes. This covers the IDs in a leader's followers, a candidate's votes and the member list.
 #[test]
-fn names_do_not_depend_on_what_the_nodes_are_called() {
+fn state_hashes_are_symmetric_in_the_node_ids() {
     let plain = story(&IDENTITY, &IDENTITY);
     for (to, back) in [
         ([1, 0, 2, 3, 4], [1, 0, 2, 3, 4]),
@@ -283,7 +283,7 @@ fn followers(to: &Renaming, acked: u64) -> (BTreeMap<NodeId, Progress>, u64) {
 }
 
 #[test]
-fn names_of_followers_do_not_depend_on_what_the_nodes_are_called() {
+fn follower_progress_hashes_are_symmetric_in_the_node_ids() {
     let name =
         |to: &Renaming, back, acked| canonical_name::names(&followers(to, acked), &[back])[0];
     let plain = name(&IDENTITY, IDENTITY, 3);
@@ -299,7 +299,7 @@ fn names_of_followers_do_not_depend_on_what_the_nodes_are_called() {
 }
 
 #[test]
-fn different_values_have_different_names() {
+fn different_values_have_different_hashes() {
     fn name(value: &impl Hash) -> u128 {
         canonical_name::names(value, &[IDENTITY])[0]
     }
@@ -316,7 +316,7 @@ fn different_values_have_different_names() {
 /// `forget_writes` finds the write sequence numbers by their position in the hashed fields of
 /// `Raft`. This test fails if those fields change so that it no longer finds the numbers.
 #[test]
-fn the_number_of_writes_is_forgotten() {
+fn forget_writes_finds_the_write_sequence_numbers() {
     let machine = Machine::start(&SMALL, 0, Default::default(), 0);
     let campaigned = machine.step(&SMALL, Input::Campaign).expect("it holds");
     let raft: &Raft = &campaigned.machine.raft;
@@ -329,7 +329,7 @@ fn the_number_of_writes_is_forgotten() {
 }
 
 #[test]
-fn goals_and_bounds_are_what_they_should_be() {
+fn built_in_searches_have_unique_names_and_valid_goals_and_bounds() {
     let names: BTreeSet<_> = orders::all().map(|order| order.name).collect();
     assert_eq!(names.len(), orders::all().count());
     for order in orders::all() {

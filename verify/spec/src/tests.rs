@@ -241,7 +241,7 @@ fn only_entries_that_conflict_are_deleted() {
 /// A follower may commit only entries that are known to match the leader's log. Planted bug C7
 /// violates this rule.
 #[test]
-fn a_commit_is_learned_no_further_than_proved() {
+fn a_follower_commits_only_entries_known_to_match_the_leader() {
     let mut three = Three::new();
     three.elected();
     // Node 3 led term 2 and appended an entry that no other node has.
@@ -483,7 +483,7 @@ fn a_snapshot_has_the_members_as_of_its_last_entry() {
 /// In a single critical section, a follower may accept an entry from the leader of term 1 and then
 /// enter term 2, whose leader lacks that entry.
 #[test]
-fn a_section_may_hear_leaders_of_two_terms() {
+fn one_critical_section_may_accept_entries_and_then_enter_a_new_term() {
     let mut three = Three::new();
     three.elected();
     three.step(1, &[], |now| now.log_durable = 1);
@@ -510,7 +510,7 @@ fn a_section_may_hear_leaders_of_two_terms() {
 }
 
 #[test]
-fn two_payloads_at_one_place_are_refused() {
+fn different_payloads_with_the_same_index_and_term_are_refused() {
     let mut three = Three::new();
     three.elected();
     let mut now = three.nodes[&2].clone();
@@ -576,7 +576,7 @@ fn logs_are_compared_by_their_terms() {
 
 /// Each Rust `Action`, except `Compact`, has an action of the same name in `Raft.tla`.
 #[test]
-fn both_forms_have_the_same_actions() {
+fn the_rust_actions_exist_in_the_tla_specification() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("Raft.tla");
     let text = std::fs::read_to_string(path).expect("the TLA+");
     let next = text.split("Next ==").nth(1).expect("the actions");

@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_trace_is_said_to_be_none() {
+    fn a_file_that_is_not_a_trace_is_rejected_with_a_reason() {
         for (text, why) in [
             ("", "it is empty"),
             ("\n  \n", "it is empty"),
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_begins_late_is_said_to_and_what_its_node_did_before_is_assumed() {
+    fn a_trace_that_starts_late_is_reported_and_earlier_steps_are_assumed() {
         let third = file(3, &[&[(blank(), None)]]);
         let late = follower();
         let entry = Some(at(1, 1));
@@ -490,7 +490,7 @@ mod tests {
     /// Node 2 runs untraced between two traced runs, so it restarts with disk contents that no
     /// record explains. The error must mention an untraced run as a possible cause.
     #[test]
-    fn a_life_without_a_trace_is_named_as_a_reason() {
+    fn the_error_suggests_an_untraced_run_as_a_cause() {
         let first = [(blank(), None)];
         let again = [(follower(), Some(at(1, 1)))];
         let files = [
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn one_is_not_said_in_the_plural() {
+    fn the_summary_uses_the_singular_for_a_count_of_one() {
         let text = Summary {
             records: 1,
             cut_short: 1,

@@ -12,7 +12,7 @@ type Withdraw = fn(&Account, &mut Outside) -> Result<bool, Failed>;
 type Deposit = fn(&Account, &mut Outside, u64) -> Result<Receipt, Failed>;
 
 #[test]
-fn money_comes_and_goes() {
+fn every_variant_deposits_and_withdraws_correctly_with_one_client() {
     let versions: [Withdraw; 4] = [
         |account, outside| Ok(account.withdraw(outside, 10)?.done),
         |account, outside| account.withdraw_what_was_seen(outside, 10),

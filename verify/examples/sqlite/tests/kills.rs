@@ -14,7 +14,7 @@ use processes::{Process, client, free_addresses};
 const CLIENTS: usize = 8;
 
 #[test]
-fn kills_lose_and_double_nothing() {
+fn killing_nodes_neither_loses_nor_duplicates_notes() {
     let kills = std::env::var("KILLS").map_or(6, |kills| kills.parse().unwrap());
     let (temporary, nodes) = (tempfile::tempdir().unwrap(), free_addresses(3));
     let folder = |id: usize| temporary.path().join(id.to_string());
