@@ -188,7 +188,7 @@ fn a_node_warns_if_its_data_folder_was_empty() {
         node.signal(Signal::INT);
         let ended = node.ended();
         ended.succeeded();
-        let warns = ended.stderr.contains("the data folder was empty");
+        let warns = ended.stderr.contains("the data directory was empty");
         assert_eq!(warns, is_new, "{ended:?}");
     }
 }

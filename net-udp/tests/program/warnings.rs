@@ -44,7 +44,7 @@ fn a_node_warns_with_events_and_with_a_filter_for_other_targets() {
         let removed = Program::start(biglock(&remove).args([&servers, &keys]));
         removed.ended().succeeded();
         lines.extend(nodes[1].error_lines_until(&["was removed from the cluster: stop it"]));
-        for words in ["key 1 has quotes", "the data folder was empty"] {
+        for words in ["key 1 has quotes", "the data directory was empty"] {
             let count = lines.iter().filter(|line| line.contains(words)).count();
             assert_eq!(count, 1, "{filter:?}: {words:?} in {lines:?}");
         }

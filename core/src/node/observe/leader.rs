@@ -139,19 +139,20 @@ impl fmt::Display for NoLeader {
                     // Do not advise returning to the original directory. The original lacks any
                     // votes cast since the switch, so the cluster rejects it too.
                     ". Remove this node from the cluster, and add a node with a new ID and an \
-                     empty folder"
+                     empty data directory"
                 } else if any(Mismatch::ThisFolder) {
-                    ". Start this node with the folder that it had; if that is lost, remove the \
-                     node from the cluster, and add a node with a new ID and an empty folder"
+                    ". Start this node with the data directory that it had; if that is lost, \
+                     remove the node from the cluster, and add a node with a new ID and an empty \
+                     data directory"
                 } else if any(Mismatch::NoMember) {
                     ". To make it a member, start it as a joining node with a new ID and an empty \
-                     folder, and add it to the cluster"
+                     data directory, and add it to the cluster"
                 } else {
                     // An initial member that has never run has no predecessor, so it keeps its ID.
                     // The new cluster may also need its vote to elect the first leader.
-                    ". To join that cluster, this node needs an empty folder and a new ID (an \
-                     initial member that has never run there keeps its ID); otherwise check the \
-                     addresses of the nodes"
+                    ". To join that cluster, this node needs an empty data directory and a new ID \
+                     (an initial member that has never run there keeps its ID); otherwise check \
+                     the addresses of the nodes"
                 })
             }
         }

@@ -178,7 +178,7 @@ impl CommandNotes {
              the command type has changed. The log is intact: start the former version of the \
              program, and add a variant instead of changing one. But if you have just returned \
              from a version that skipped your commands, delete the file commands.biglock in the \
-             data folder: this node then skips the commands of that version"
+             data directory: this node then skips the commands of that version"
         )
         .into())
     }

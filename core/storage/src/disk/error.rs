@@ -12,7 +12,7 @@ use crate::error::means_no_room;
 
 /// The remedy for a node that lost its storage.
 pub(crate) const REPLACE: &str = "remove this node from the cluster and let it join under a new \
-    id, with a new folder: its vote is lost";
+    id, with an empty data directory: its vote is lost";
 
 /// An error with the failed operation, the cause and the remedy.
 pub(crate) fn failed(action: &str, file: &Path, cause: impl Display, remedy: &str) -> StorageError {

@@ -105,12 +105,12 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     if is_new && settings.scratch.is_none() {
         let check = if node.status().members.is_empty() {
             "has run in this cluster before, stop it now, remove it, and add a node with a new ID \
-             and an empty folder."
+             and an empty data directory."
         } else {
             "ran before, stop it now: its vote and log are missing."
         };
         print_stderr(format_args!(
-            "the data folder was empty: starting as a new node. If {id} {check}"
+            "the data directory was empty: starting as a new node. If {id} {check}"
         ));
     }
     for warning in warnings {

@@ -74,7 +74,7 @@ fn a_mismatch_has_a_remedy_that_works() {
     for (why, remedy) in [
         (
             Mismatch::ThisFolder,
-            "Start this node with the folder that it had",
+            "Start this node with the data directory that it had",
         ),
         // After a copy was used, the folder that it had is refused, too.
         (
@@ -88,7 +88,7 @@ fn a_mismatch_has_a_remedy_that_works() {
         (Mismatch::OtherCluster, "check the addresses of the nodes"),
     ] {
         let text = NoLeader::Mismatched(BTreeMap::from([(NodeId(1), why)])).to_string();
-        for words in [remedy, "a new ID", "an empty folder"] {
+        for words in [remedy, "a new ID", "an empty data directory"] {
             assert!(text.contains(words), "{text}");
         }
     }

@@ -45,7 +45,7 @@ impl Cluster {
         let folder = tempfile::Builder::new()
             .prefix("biglock-demo-")
             .tempdir()
-            .context("cannot create a temporary folder")?;
+            .context("cannot create a temporary directory")?;
         let nodes = (1..=args.nodes)
             .zip(free_addresses(args.nodes)?)
             .map(|(id, addr)| {
