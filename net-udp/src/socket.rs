@@ -71,7 +71,7 @@ pub trait Datagrams: Send + Sync {
     /// The size of the socket's receive buffer (`SO_RCVBUF`), in bytes.
     fn receive_buffer(&self) -> usize;
 
-    /// Whether the socket's send buffer is at least half full.
+    /// Whether the socket's send buffer is at least half full. Always false outside Linux.
     fn is_congested(&self) -> bool {
         false
     }

@@ -103,6 +103,8 @@ pub fn restore_with(
 /// Chooses the restored cluster's first term, a large random distance above `known`. Raft assumes
 /// that two logs with the same term at an index are identical up to that index. The term must
 /// therefore not be one that the old cluster, or another restore of this backup, has used.
+///
+/// If that distance would pass the highest term that nodes accept, returns `known` itself.
 #[doc(hidden)]
 pub fn first_term(known: Term, random: u64) -> Term {
     let later = Term(known.0.saturating_add(TERM_GAP + random % (63 * TERM_GAP)));

@@ -55,7 +55,7 @@ pub trait Folder: Send + Sync + fmt::Debug {
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Fsyncs the directory, which makes file creations, renames and deletions durable. Fsyncing a
-    /// file does not do that.
+    /// file does not do that. Windows has no directory fsync, so this does nothing there.
     fn sync(&self) -> io::Result<()>;
 
     /// False if [`sync`](Folder::sync) never fails, as on Windows, where it does nothing. Threads

@@ -52,8 +52,8 @@ pub fn read(path: &Path) -> anyhow::Result<(NodeOptions, ElectionOptions)> {
 fn describe(text: &str, error: &Error) -> String {
     let span = error.span().unwrap_or_default();
     let (before, after) = text.split_at_checked(span.start).unwrap_or((text, ""));
-    // For an error at the end of the file, the parser quotes the last non-empty line, so that is
-    // the line to check.
+    // For an error at the end of the file, the parser quotes the last line, even a blank one. A
+    // blank line reveals nothing, so check the last line that has text.
     let before = if after.is_empty() {
         before.trim_end()
     } else {
