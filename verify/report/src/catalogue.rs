@@ -12,6 +12,7 @@ mod changed;
 mod check;
 mod code;
 mod edit;
+mod patch;
 mod source;
 mod stored_diagram;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Plants bugs and prints the results.
 
-use biglock_verify_report::catalogue::{self, Bug, Changes, Check, StoredDiagram};
+use biglock_verify_report::catalogue::{self, Bug, Changes, Check, Source, StoredDiagram};
 use biglock_verify_report::diagram::Diagram;
 use biglock_verify_report::html::Scope;
 use biglock_verify_report::options::Options;
@@ -68,6 +68,29 @@ pub(super) fn redraw(options: &Options) -> Result<bool, String> {
     }
     println!("{} changed.", many(changed, "diagram"));
     Ok(true)
+}
+
+/// Rewrites the diffs on the bugs' pages for the current source. Returns false if a diff could not
+/// be updated; the others are updated nevertheless.
+pub(super) fn update_diffs(options: &Options) -> Result<bool, String> {
+    let (bugs, _) = select(options)?;
+    if options.list {
+        list(&bugs);
+        return Ok(true);
+    }
+    let source = Source::read(root())?;
+    let (mut changed, mut passed) = (0, true);
+    for bug in &bugs {
+        match bug.update_diff(&source) {
+            Ok(is_changed) => changed += u64::from(is_changed),
+            Err(why) => {
+                eprintln!("{}", layout::wrap(&why));
+                passed = false;
+            }
+        }
+    }
+    println!("{} changed.", many(changed, "diff"));
+    Ok(passed)
 }
 
 pub(super) fn run(

@@ -70,6 +70,7 @@ fn run(arguments: Arguments) -> Result<bool, String> {
         }
         Task::Bugs { flags } => bugs::run(&options, flags, part),
         Task::Redraw => bugs::redraw(&options),
+        Task::UpdateDiffs => bugs::update_diffs(&options),
         Task::Labs(seeds) => labs::run(&options, seeds),
         Task::Trace(files) => check_traces(&files),
         Task::Compare { programs, seed } => audit::compare(&options, programs, seed),

@@ -45,7 +45,7 @@ impl Names {
                 _ => searches(""),
             },
             Task::Labs(_) => lab::ALL.iter().any(|test| options.want(test.name)),
-            Task::Bugs { .. } | Task::Redraw => {
+            Task::Bugs { .. } | Task::Redraw | Task::UpdateDiffs => {
                 let is_id = |id| bugs.clone().any(|bug| bug.id == id);
                 name.split(',').all(is_id) || bugs.any(|bug| options.want_bug(&bug.id, &bug.title))
             }

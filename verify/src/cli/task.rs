@@ -51,6 +51,8 @@ pub(super) enum Task {
     },
     /// Write the diagrams in the pages of planted bugs again.
     Redraw,
+    /// Rewrite the diffs of the planted bugs for the current source.
+    UpdateDiffs,
     /// Run the lab suite with these seeds.
     Labs(RangeInclusive<u64>),
     /// Check traces.
@@ -109,6 +111,9 @@ impl Task {
                 matches!(self, Task::Search { by_rule: true, .. }),
             ),
         ];
+        let needs_a_run = [
+            "--show", "--draw", "--json", "--report", "--bless", "--jobs",
+        ];
         let (task, ignored): (&str, &[&str]) = match self {
             _ if *list => (
                 "--list",
@@ -123,12 +128,8 @@ impl Task {
             Task::Audit => ("the audit", &["--draw"]),
             Task::Bugs { flags } if flags.also => ("--also", &["--draw", "--bless"]),
             Task::Bugs { .. } => ("the search for planted bugs", &["--draw"]),
-            Task::Redraw => (
-                "--redraw",
-                &[
-                    "--show", "--draw", "--json", "--report", "--bless", "--jobs",
-                ],
-            ),
+            Task::Redraw => ("--redraw", &needs_a_run),
+            Task::UpdateDiffs => ("--update-diffs", &needs_a_run),
             Task::Labs(_) => (
                 "the lab suite",
                 &["--show", "--draw", "--report", "--bless"],

@@ -1,12 +1,13 @@
 //! Parses the Markdown page that describes one planted bug.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io, iter};
 
-use super::change;
 use super::check::Check;
 use super::source::Source;
 use super::stored_diagram::{StoredDiagram, with_diagram, without_diagram};
+use super::{change, patch};
 
 /// One planted bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +48,16 @@ fn with_lf(page: &str) -> String {
     page.replace("\r\n", "\n")
 }
 
+/// The byte range of the diff in a page, without the fences of its code block.
+fn diff_range(page: &str) -> Result<Range<usize>, &'static str> {
+    const FENCE: &str = "```diff";
+    const MISSING: &str = "it has no ```diff block";
+    let line_break = page.find(&format!("{FENCE}\n")).ok_or(MISSING)? + FENCE.len();
+    let length = page[line_break..].find("\n```").ok_or(MISSING)?;
+    let start = line_break + 1;
+    Ok(start..start + length)
+}
+
 impl Bug {
     /// Parses a page.
     ///
@@ -85,11 +96,7 @@ impl Bug {
                 says.ok_or_else(|| wrong("`also found by` must end with \", which says `..`\""))?;
             also.push((check, says.into()));
         }
-        let diff = text
-            .split_once("```diff\n")
-            .and_then(|(_, rest)| rest.split_once("```"))
-            .map(|(diff, _)| diff.to_string())
-            .ok_or_else(|| wrong("it has no ```diff block"))?;
+        let diff = text[diff_range(text).map_err(wrong)?].to_string();
         // The text between the table and the change.
         let above = text.split(CHANGE).next().unwrap_or_default();
         let lines = above.lines().skip(1);
@@ -154,6 +161,22 @@ impl Bug {
     /// If the change no longer applies, or in several places.
     pub fn plant_in(&self, source: &Source) -> Result<Vec<(PathBuf, String)>, String> {
         change::apply(&self.diff, source).map_err(|e| self.wrong(e))
+    }
+
+    /// Rewrites the diff on the bug's page as an exact patch for `source`. Returns whether the page
+    /// changed.
+    ///
+    /// # Errors
+    /// If the diff no longer applies, or if the page cannot be read or written.
+    pub fn update_diff(&self, source: &Source) -> Result<bool, String> {
+        let diff = patch::updated(&self.diff, source).map_err(|e| self.wrong(e))?;
+        if diff == self.diff {
+            return Ok(false);
+        }
+        let mut page = with_lf(&fs::read_to_string(&self.page).map_err(|e| self.wrong(e))?);
+        page.replace_range(diff_range(&page).map_err(|e| self.wrong(e))?, &diff);
+        fs::write(&self.page, page).map_err(|e| self.wrong(e))?;
+        Ok(true)
     }
 
     fn wrong(&self, what: impl fmt::Display) -> String {

@@ -13,11 +13,12 @@
 //! | none (an insertion) | the context decides; at least half of its lines must be near the place |
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::code::{self, has_word};
 use super::edit::{self, Edit};
-use super::source::{Place, Source};
+use super::source::{File, Place, Source};
 
 #[cfg(test)]
 mod tests;
@@ -28,11 +29,49 @@ const SLACK: usize = 4;
 /// An error names at most this many places.
 const MAX_NAMED: usize = 8;
 
-/// Each file that the diff changes, with its new content.
+/// The edits of a diff, located in one file.
+pub(super) struct FileChange<'a> {
+    pub(super) file: &'a File,
+    /// Sorted by position, without overlaps.
+    pub(super) replacements: Vec<Replacement>,
+}
+
+pub(super) struct Replacement {
+    /// The zero-based numbers of the lines to remove. The range is empty for an insertion.
+    pub(super) removed: Range<usize>,
+    pub(super) added: String,
+}
+
+impl FileChange<'_> {
+    fn new_text(&self) -> String {
+        let lines: Vec<&str> = self.file.text.split_inclusive('\n').collect();
+        let (mut out, mut done) = (String::new(), 0);
+        for Replacement { removed, added } in &self.replacements {
+            out.extend(lines[done..removed.start].iter().copied());
+            if !out.is_empty() && !out.ends_with('\n') {
+                out.push('\n');
+            }
+            out.push_str(added);
+            done = removed.end;
+        }
+        out.extend(lines[done..].iter().copied());
+        out
+    }
+}
+
+/// Returns each file that the diff changes, with its new content. Fails if `locate` does.
+pub(super) fn apply(diff: &str, source: &Source) -> Result<Vec<(PathBuf, String)>, String> {
+    let changes = locate(diff, source)?.into_iter();
+    Ok(changes
+        .map(|change| (change.file.path.clone(), change.new_text()))
+        .collect())
+}
+
+/// Finds the lines of `source` that the diff replaces.
 ///
 /// # Errors
-/// If an edit fits nowhere or in several places, or if the diff changes nothing.
-pub(super) fn apply(diff: &str, source: &Source) -> Result<Vec<(PathBuf, String)>, String> {
+/// If an edit matches nowhere or in several places, or if the diff changes nothing.
+pub(super) fn locate<'a>(diff: &str, source: &'a Source) -> Result<Vec<FileChange<'a>>, String> {
     let edits = edit::parse(diff)?;
     if edits.iter().all(changes_nothing) {
         return Err("the ```diff block changes no code".into());
@@ -43,21 +82,19 @@ pub(super) fn apply(diff: &str, source: &Source) -> Result<Vec<(PathBuf, String)
         let in_file = files.entry(&place.file.path).or_default();
         in_file.push((place, edit));
     }
-    let files = files.into_iter();
-    files
-        .map(|(path, edits)| Ok((path.into(), edited(edits)?)))
-        .collect()
+    files.into_values().map(file_change).collect()
 }
 
 fn changes_nothing(edit: &Edit) -> bool {
     code::of_lines(edit.added.lines()).concat() == edit.removed
 }
 
-/// The text of a file after its edits.
-fn edited(mut edits: Vec<(Place<'_>, &Edit)>) -> Result<String, String> {
+/// Converts the located edits of one file into ranges of lines.
+fn file_change<'a>(mut edits: Vec<(Place<'a>, &Edit)>) -> Result<FileChange<'a>, String> {
     edits.sort_by_key(|(place, _)| (place.in_text().start, place.in_text().end));
-    let lines: Vec<&str> = edits[0].0.file.text.split_inclusive('\n').collect();
-    let (mut out, mut done) = (String::new(), 0);
+    let file = edits[0].0.file;
+    let lines: Vec<&str> = file.text.lines().collect();
+    let (mut replacements, mut done) = (Vec::new(), 0);
     for (place, edit) in &edits {
         let mut replaced = place.in_text();
         if replaced.start < done {
@@ -76,15 +113,13 @@ fn edited(mut edits: Vec<(Place<'_>, &Edit)>) -> Result<String, String> {
         {
             replaced.start -= 1;
         }
-        out.extend(lines[done..replaced.start].iter().copied());
-        if !out.is_empty() && !out.ends_with('\n') {
-            out.push('\n');
-        }
-        out.push_str(&edit.added);
         done = replaced.end;
+        replacements.push(Replacement {
+            removed: replaced,
+            added: edit.added.clone(),
+        });
     }
-    out.extend(lines[done..].iter().copied());
-    Ok(out)
+    Ok(FileChange { file, replacements })
 }
 
 /// The only place of an edit.
