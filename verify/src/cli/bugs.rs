@@ -15,7 +15,7 @@ use super::jobs::JOBS;
 use super::partition::Partition;
 use super::task::BugFlags;
 
-/// The selected bugs, and the number of the others.
+/// Returns the bugs that the name filter selects, and how many it leaves out.
 fn select(options: &Options) -> Result<(Vec<Bug>, usize), String> {
     let all = catalogue::read(root())?;
     let listed = options.filter.as_deref().and_then(|ids| listed(ids, &all));
@@ -42,7 +42,7 @@ fn select(options: &Options) -> Result<(Vec<Bug>, usize), String> {
     Ok((bugs, others))
 }
 
-/// The ids of a filter such as `K2,B1`. Returns `None` unless it is a list of known ids.
+/// Splits a filter such as `K2,B1` into bug IDs. Returns `None` unless it is a list of known IDs.
 fn listed<'a>(filter: &str, all: &'a [Bug]) -> Option<Vec<&'a str>> {
     let ids = || all.iter().map(|bug| bug.id.as_str());
     let find = |id: &str| ids().find(|known| known.eq_ignore_ascii_case(id.trim()));
@@ -51,7 +51,7 @@ fn listed<'a>(filter: &str, all: &'a [Bug]) -> Option<Vec<&'a str>> {
         .then(|| filter.split(',').map(find).collect())?
 }
 
-/// Writes the diagrams in the pages again, from their saved data.
+/// Regenerates the diagrams on the bugs' pages from the stored counterexamples.
 pub(super) fn redraw(options: &Options) -> Result<bool, String> {
     let (bugs, _) = select(options)?;
     if options.list {
@@ -145,7 +145,8 @@ pub(super) fn run(
             (false, false) => vec![copy.run_cheapest(bug, progress)],
         };
         let diagram = best_diagram(bug, &rows);
-        // A check that ran only for its diagram has no row, unless it missed the bug.
+        // A second check may have run only to draw a diagram. Leave it out of the results unless
+        // something failed.
         if !also && rows.iter().all(BugRow::passed) {
             rows.truncate(1);
         }
@@ -218,7 +219,8 @@ pub(super) fn run(
     if let Some(report) = &report {
         let scope = Scope {
             others,
-            // The page would give the name as the only reason why a bug did not run.
+            // The HTML report blames skipped bugs on the name filter, so omit the filter if
+            // `--changed` or `--partition` also skipped bugs.
             filter: options
                 .filter
                 .clone()
@@ -237,7 +239,7 @@ pub(super) fn run(
 }
 
 fn print_note(options: &Options, note: &str) {
-    // A list has only its items on standard output.
+    // With `--list`, keep stdout free of everything but the list.
     if options.list {
         eprintln!("{}", layout::wrap(note))
     } else {
@@ -245,11 +247,12 @@ fn print_note(options: &Options, note: &str) {
     }
 }
 
-/// The table omits a message that a diagram above it or a failure below it has.
+/// Prints the results table and the totals. A failure message that is printed elsewhere, in a
+/// diagram or by `print_failure`, is not repeated in the table.
 fn print_results(rows: &[BugRow], has_diagrams: bool) {
     let mut table = rows.to_vec();
     for row in &mut table {
-        // The message of a test only names it and its seed.
+        // A test's message is only its name and seed, so it repeats nothing and can stay.
         let is_of_test = matches!(&row.level[..], "test" | "simulation");
         if !row.passed() || has_diagrams && row.diagram.is_some() && !is_of_test {
             row.message.clone_from(&row.check);
@@ -279,7 +282,7 @@ fn print_diagram(bug: &Bug, row: &BugRow) {
     }
 }
 
-/// Prints a result that differs from the page of the bug.
+/// Explains a result that contradicts the bug's page, and how to reproduce it.
 fn print_failure(bug: &Bug, row: &BugRow, also: bool) {
     print_diagram(bug, row);
     let (id, check) = (&bug.id, &row.check);
@@ -302,7 +305,7 @@ fn print_failure(bug: &Bug, row: &BugRow, also: bool) {
     ));
 }
 
-/// The row of the model, lesson, comparison or exploration of this name, before it has run.
+/// Returns an empty result row for the named model, lesson, comparison or exploration.
 fn blank(name: &str) -> Option<ModelRow> {
     let job = JOBS.iter().find(|job| job.row.name == name)?;
     Some(job.row.clone())

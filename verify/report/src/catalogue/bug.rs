@@ -24,26 +24,26 @@ pub struct Bug {
     pub page: PathBuf,
     /// The cheapest check that finds it.
     pub check: Check,
-    /// A part of the message with which that check fails.
+    /// Text that the failure message of `check` must contain.
     pub says: String,
-    /// Other checks that find it, each with a part of its message.
+    /// Other checks that find the bug, each with text that its failure message must contain.
     pub also: Vec<(Check, String)>,
-    /// What does not find it, although one might expect it to, in the words of the page.
+    /// The page's "not seen by" rows, which name checks or situations that miss the bug.
     pub not_seen_by: Vec<String>,
-    /// The checks among them.
+    /// The rows of `not_seen_by` that name a runnable check.
     pub unseen: Vec<Check>,
     /// The description, in Markdown.
     pub story: String,
     /// The change, as a unified diff.
     pub diff: String,
-    /// The stored diagram. Only the pages of the course have one.
+    /// The stored diagram of the failure. Only the bugs used in the course have one.
     pub picture: Option<StoredDiagram>,
 }
 
 /// The heading above the diff of a page.
 const CHANGE: &str = "## The change";
 
-/// A page of a checkout with CRLF, as it is in the repository.
+/// Converts CRLF line endings, as in a Windows checkout, to LF.
 fn with_lf(page: &str) -> String {
     page.replace("\r\n", "\n")
 }
@@ -126,7 +126,7 @@ impl Bug {
         iter::once(&self.check).chain(self.also.iter().map(|(check, _)| check))
     }
 
-    /// The same bug for each of the other checks that find it.
+    /// Returns a copy of the bug for each "also found by" row, with that row's check and message.
     pub fn by_others(&self) -> impl Iterator<Item = Bug> + '_ {
         self.also.iter().map(|(check, says)| Bug {
             check: check.clone(),
@@ -135,7 +135,8 @@ impl Bug {
         })
     }
 
-    /// The same bug for each check that does not find it, with any message.
+    /// Returns a copy of the bug for each check that is expected to miss it. `says` is empty in
+    /// these copies, so any failure counts as finding the bug.
     pub fn by_blind(&self) -> impl Iterator<Item = Bug> + '_ {
         self.unseen.iter().map(|check| Bug {
             check: check.clone(),
@@ -147,7 +148,7 @@ impl Bug {
     /// Applies the change. Returns each changed file with its new content.
     ///
     /// # Errors
-    /// If the change no longer applies to the source under `root`, or in several places.
+    /// If the diff matches nowhere, or in several places, in the source under `root`.
     pub fn plant(&self, root: &Path) -> Result<Vec<(PathBuf, String)>, String> {
         let planted = self.plant_in(&Source::read(root)?)?.into_iter();
         Ok(planted
@@ -155,10 +156,10 @@ impl Bug {
             .collect())
     }
 
-    /// The same for a source that was read before. The paths are relative to its root.
+    /// Like `plant`, but for source that is already loaded. The paths are relative to its root.
     ///
     /// # Errors
-    /// If the change no longer applies, or in several places.
+    /// If the diff matches nowhere, or in several places.
     pub fn plant_in(&self, source: &Source) -> Result<Vec<(PathBuf, String)>, String> {
         change::apply(&self.diff, source).map_err(|e| self.wrong(e))
     }
@@ -191,14 +192,14 @@ impl Bug {
         self.id.starts_with('K') || course().is_ok_and(|course| course.contains(&link))
     }
 
-    /// The same bug for the cheapest check that draws a diagram. `None` if the cheapest of all
-    /// does.
+    /// Returns a copy of the bug that names the cheapest check that can draw a diagram. Returns
+    /// `None` if `self.check` already draws one, or if no check does.
     pub fn by_who_draws(&self) -> Option<Bug> {
         let mut others = self.by_others().filter(|bug| bug.check.is_drawn());
         others.next().filter(|_| !self.check.is_drawn())
     }
 
-    /// The file for the data of the diagram.
+    /// The JSON file that stores the counterexample from which the diagram is drawn.
     pub fn diagram_file(&self) -> PathBuf {
         let file = format!("drawings/{}.json", self.id);
         self.page.with_file_name(file)
@@ -223,7 +224,8 @@ impl Bug {
         Ok(())
     }
 
-    /// Writes the text of the diagram again, from its saved data. Returns whether the page changed.
+    /// Regenerates the page's diagram from the stored counterexample. Returns whether the page
+    /// changed.
     ///
     /// # Errors
     /// If the page cannot be read or written.
@@ -249,7 +251,7 @@ impl Bug {
         Ok(redrawn != page)
     }
 
-    /// Saves a new diagram: the text in the page, the data beside it.
+    /// Saves a new diagram as text on the bug's page, and as JSON in `diagram_file`.
     ///
     /// # Errors
     /// If a file cannot be read or written.

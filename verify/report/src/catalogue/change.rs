@@ -23,7 +23,7 @@ use super::source::{File, Place, Source};
 #[cfg(test)]
 mod tests;
 
-/// A line of context still counts if this many new lines separate it from the edit.
+/// A context line still matches if up to this many lines were added between it and the edit.
 const SLACK: usize = 4;
 
 /// An error names at most this many places.
@@ -122,14 +122,14 @@ fn file_change<'a>(mut edits: Vec<(Place<'a>, &Edit)>) -> Result<FileChange<'a>,
     Ok(FileChange { file, replacements })
 }
 
-/// The only place of an edit.
+/// Finds where an edit applies. Fails unless there is a single best match.
 fn place<'a>(edit: &Edit, source: &'a Source) -> Result<Place<'a>, String> {
     let mut places = if edit.removed.is_empty() {
         gaps(edit, source)
     } else {
         source.find(&edit.removed)
     };
-    // A context of mere brackets decides only if all of it fits.
+    // Context that consists only of punctuation breaks a tie only if all of it matches.
     let all = edit.above.len() + edit.below.len();
     let best = places.iter().map(|place| fit(edit, place)).max();
     if let Some(best) = best.filter(|best| best.near > 0 || best.adjacent == all) {
@@ -162,8 +162,8 @@ fn place<'a>(edit: &Edit, source: &'a Source) -> Result<Place<'a>, String> {
     }
 }
 
-/// The possible places of an insertion: next to the context on one side, and near at least half of
-/// the whole context.
+/// Finds the candidate positions for an insertion. A position must directly follow or precede the
+/// hunk's context, and at least half of all context lines must be nearby.
 fn gaps<'a>(edit: &Edit, source: &'a Source) -> Vec<Place<'a>> {
     let (above, below) = (&edit.above, &edit.below);
     let from = above.iter().rposition(|line| has_word(line)).unwrap_or(0);
@@ -182,12 +182,13 @@ fn gaps<'a>(edit: &Edit, source: &'a Source) -> Vec<Place<'a>> {
     gaps
 }
 
-/// How well the context of an edit fits a place. The first field matters most.
+/// Scores how well an edit's context matches a place. `near` decides, and `adjacent` breaks ties.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Fit {
-    /// The number of lines with words that are near the place, on the right side.
+    /// How many context lines appear nearby, on the same side of the edit as in the hunk. Lines of
+    /// mere punctuation do not count.
     near: usize,
-    /// The number of lines that follow each other from the place on, as in the hunk.
+    /// How many context lines match consecutively, counting outwards from the edit.
     adjacent: usize,
 }
 

@@ -38,10 +38,10 @@ impl Changes {
         })
     }
 
-    /// Whether the page of the bug has changed, a file to which its diff applies, or the source of
-    /// its cheapest check. With `also`, all checks of its page count.
+    /// Whether the changes affect the bug: they touch its page, a file that it patches, or the
+    /// source of its cheapest check. With `also`, every check listed on its page counts.
     ///
-    /// A diff that does not apply is always concerned, so that a run reports it.
+    /// A bug whose diff no longer applies always counts as affected, so that the run reports it.
     pub fn concern(&self, bug: &Bug, also: bool) -> bool {
         let page = bug.page.strip_prefix(&self.root).unwrap_or(&bug.page);
         let Ok(planted) = bug.plant_in(&self.source) else {
@@ -62,10 +62,11 @@ impl Changes {
         };
         let mut changed = self.files.iter().filter(|path| is_rust(path));
         if defined_in.is_empty() {
-            // The name is generated, so any check may be the one.
+            // The check's name is generated, so its file is unknown. Assume that any change to the
+            // checks or tests affects it.
             changed.any(|path| path.starts_with("verify") || is_test(path))
         } else {
-            // The modules in `a/` are parts of `a.rs`.
+            // A change to a submodule in `a/` counts as a change to `a.rs`.
             changed.any(|path| {
                 let is_part =
                     |file: &&Path| path == file || path.starts_with(file.with_extension(""));

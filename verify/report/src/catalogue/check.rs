@@ -22,7 +22,8 @@ pub enum Check {
 }
 
 impl Check {
-    /// Parses the words by which a page names a check, and the message, if they state it.
+    /// Parses a table cell that names a check. Also returns the expected failure message if the
+    /// cell has a "which says" clause.
     pub(super) fn parse(words: &str) -> Option<(Check, Option<&str>)> {
         let quoted: Vec<&str> = words.split('`').collect();
         let (check, rest) = match quoted[..] {
@@ -48,10 +49,10 @@ impl Check {
         }
     }
 
-    /// Whether the check runs with random choices.
+    /// Whether a failure of this check prints a counterexample, as the models and the simulator do.
     pub fn draws(&self) -> bool {
         match self {
-            // These models draw random programs themselves.
+            // These checks compare two searches, and report a difference without a diagram.
             Check::Model(name) => !name.starts_with("checker-"),
             Check::Compiler(_) => false,
             Check::Test { target, .. } => target == "lab",
@@ -69,12 +70,13 @@ impl Check {
         }
     }
 
-    /// Whether the check draws a diagram: of threads or of nodes.
+    /// Whether the check draws a diagram that can be stored as data. The simulator prints only
+    /// text.
     pub fn is_drawn(&self) -> bool {
         matches!(self, Check::Model(_)) && self.draws()
     }
 
-    /// The words by which a page names the check.
+    /// Formats the check as a bug's page names it.
     pub(super) fn words(&self) -> String {
         match self {
             Check::Model(name) => format!("the model `{name}`"),

@@ -1,10 +1,10 @@
 //! Strips comments and formatting from lines of Rust, so that only their code is compared.
 
-/// The code of each line: without comments, and without white space and commas outside of strings.
-/// Commas go because rustfmt adds one when it wraps a list.
+/// Strips each line of its comments, and of whitespace and commas outside string literals. Commas
+/// are removed because rustfmt adds a trailing comma when it wraps a list.
 ///
-/// A hunk can start anywhere, so a string ends with its line here. A block comment continues in the
-/// next line only if it has its first line to itself.
+/// A hunk can start in the middle of a multi-line string, so strings are not tracked across lines.
+/// A block comment is tracked across lines only if it begins at the start of a line.
 pub(super) fn of_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     let mut in_comment = false;
     let of_line = |line: &str| {
@@ -47,7 +47,8 @@ fn of_line(line: &str) -> String {
     String::from_utf8_lossy(&code).into_owned()
 }
 
-/// Whether the code has a name or a number. A line such as `});` identifies no place.
+/// Whether the code contains an identifier or a number. A line of punctuation, such as `});`, is
+/// too common to help locate an edit.
 pub(super) fn has_word(code: &str) -> bool {
     code.contains(char::is_alphanumeric)
 }

@@ -2,19 +2,20 @@
 
 use super::code;
 
-/// One run of changed lines. All lines of code are as [`code::of_lines`] returns them.
+/// A run of consecutive changed lines. All code except `added` is stripped of comments and
+/// formatting by [`code::of_lines`].
 pub(super) struct Edit {
-    /// The words by which an error names it.
+    /// A description of the edit for error messages.
     pub(super) name: String,
-    /// The lines of code above it in its hunk, before the change.
+    /// The hunk's original lines of code above the edit.
     pub(super) above: Vec<String>,
-    /// The same, below it.
+    /// The hunk's original lines of code below the edit.
     pub(super) below: Vec<String>,
     /// The code that it removes, joined. Empty for an insertion.
     pub(super) removed: String,
     /// The text that it adds.
     pub(super) added: String,
-    /// Whether that text has code.
+    /// False if `added` is empty, or has only comments and blank lines.
     pub(super) adds_code: bool,
 }
 
@@ -30,8 +31,8 @@ struct Hunk<'a> {
     lines: Vec<Line<'a>>,
 }
 
-/// The edits of a unified diff, without those that change only comments. The numbers in the
-/// headings of the hunks play no part, so a person can edit a diff without counting its lines.
+/// Parses a unified diff, skipping edits that change only comments. Line numbers in hunk headers
+/// are ignored, so you can edit a diff by hand without recounting its lines.
 pub(super) fn parse(diff: &str) -> Result<Vec<Edit>, String> {
     let (mut hunks, mut in_hunk) = (Vec::new(), false);
     for line in diff.split_inclusive('\n') {

@@ -9,14 +9,15 @@ use std::path::{Path, PathBuf};
 
 use super::code;
 
-/// The folders with the packages that a bug can change.
+/// The directories whose source a planted bug can change.
 const FOLDERS: [&str; 3] = ["core", "net-udp", "verify"];
 
 /// The Rust files and manifests of a tree, as they were when it was read.
 #[derive(Debug)]
 pub struct Source {
     files: Vec<File>,
-    /// Each line of code outside of tests and examples: its file, and its index in `File::lines`.
+    /// Maps a line of code to its occurrences, as indexes into `files` and `File::lines`. Tests and
+    /// examples are not indexed.
     index: BTreeMap<String, Vec<(usize, usize)>>,
 }
 
@@ -27,11 +28,12 @@ pub(super) struct File {
     pub(super) text: String,
     /// The code of all lines, joined.
     code: String,
-    /// For each line that has code: its index in `text`, and where it starts in `code`.
+    /// For each line that has code: its zero-based line number, and its byte offset in `code`.
     lines: Vec<(usize, usize)>,
 }
 
-/// Consecutive lines of code in one file. Without lines, it is the gap between two.
+/// A range of lines of code in one file. An empty range marks a gap between two lines, where code
+/// can be inserted.
 #[derive(Clone, Debug)]
 pub(super) struct Place<'a> {
     pub(super) file: &'a File,
@@ -84,7 +86,7 @@ impl Source {
         files.map(|file| (file.path.as_path(), file.text.as_str()))
     }
 
-    /// All places where whole lines have exactly this code, however it is wrapped.
+    /// Finds every run of whole lines that contains exactly `code`, regardless of line wrapping.
     pub(super) fn find(&self, code: &str) -> Vec<Place<'_>> {
         let starts = (1..=code.len()).filter_map(|end| self.index.get(code.get(..end)?));
         let place = |&(file, first): &(usize, usize)| {
@@ -102,7 +104,8 @@ impl Source {
     }
 }
 
-/// Whether the file is a test or an example. These often repeat lines of the code that they use.
+/// Whether the file is a test or an example. Diffs are not matched against these files, which often
+/// repeat lines of the production code.
 pub(super) fn is_test(path: &Path) -> bool {
     let mut parts = path.iter();
     parts.any(|part| part == "tests" || part == "tests.rs" || part == "examples")
@@ -147,7 +150,7 @@ impl<'a> Place<'a> {
         self
     }
 
-    /// The code of this many lines above, and of this many below.
+    /// Returns the code in the `above` lines before this place, and in the `below` lines after it.
     pub(super) fn around(&self, above: usize, below: usize) -> (&'a str, &'a str) {
         let (file, Range { start, end }) = (self.file, self.lines.clone());
         let code = |from, to| &file.code[file.offset(from)..file.offset(to)];
@@ -155,8 +158,8 @@ impl<'a> Place<'a> {
         (code(first, start), code(end, last))
     }
 
-    /// The indexes of its lines in the text of the file. A gap is directly below a line of code,
-    /// because the comments that follow belong to the next one.
+    /// Converts the place to zero-based line numbers in the file. A gap is put directly below the
+    /// preceding code, so that an insertion does not separate the next line from its comment.
     pub(super) fn in_text(&self) -> Range<usize> {
         let number = |line: usize| self.file.lines[line].0;
         let Some(last) = self.lines.end.checked_sub(1) else {
@@ -170,7 +173,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// The file and the line, as an editor accepts them.
+    /// Formats the place as `path:line`.
     pub(super) fn name(&self) -> String {
         format!("{}:{}", self.file.path.display(), self.in_text().start + 1)
     }

@@ -7,8 +7,8 @@ use crate::diagram::Diagram;
 /// The heading above the diagram.
 pub(super) const HEADING: &str = "## What happens";
 
-/// How the sentence starts that names the check which drew the diagram, if that is not the cheapest
-/// one.
+/// Starts the sentence that says which check drew the diagram. A page has this sentence only if the
+/// diagram is not from its "found by" check.
 const DRAWN: &str = "Drawn by ";
 
 /// The diagram of a bug, as it was last saved.
@@ -23,7 +23,8 @@ pub struct StoredDiagram {
 }
 
 impl StoredDiagram {
-    /// Parses the part of a page below the heading. The data is in another file.
+    /// Parses a page's "What happens" section. Leaves `drawing` empty, because it is stored in a
+    /// separate JSON file.
     pub(super) fn parse(page: &str, cheapest: &Check) -> Option<StoredDiagram> {
         let (_, below) = page.split_once(HEADING)?;
         let (above, rest) = below.split_once("```text\n")?;
@@ -36,7 +37,7 @@ impl StoredDiagram {
         })
     }
 
-    /// The same without line numbers, which each edit of the source would outdate.
+    /// Returns a copy without source line numbers, which would go stale with every edit.
     pub(super) fn without_line_numbers(&self) -> StoredDiagram {
         let mut stored = self.clone();
         stored.text = without_line_numbers(&self.text);
@@ -47,7 +48,8 @@ impl StoredDiagram {
     }
 }
 
-/// Removes the numbers after the name of a source file, and those in the margin of the compiler.
+/// Removes the line and column from locations such as `a.rs:3:4`, and the line numbers from the
+/// left margin of compiler errors.
 fn without_line_numbers(text: &str) -> String {
     let is_digit = |c: char| c.is_ascii_digit();
     let lines = text.split('\n').map(|line| match line.split_once(" |") {

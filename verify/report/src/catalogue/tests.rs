@@ -62,7 +62,7 @@ fn a_checkout_with_crlf_has_the_same_bugs() {
     }
 }
 
-/// A page whose diagram differs from its data was not saved as a whole.
+/// The diagram on a page must match its JSON file, because `--bless` writes both together.
 #[test]
 fn only_the_pages_of_the_course_have_a_diagram_and_its_data() {
     let bugs = read(&root()).unwrap();
