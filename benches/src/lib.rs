@@ -13,10 +13,10 @@ pub mod support;
 
 use std::process::ExitCode;
 
-/// Whether this run measures.
+/// Whether this run should take real measurements, as under `cargo bench`.
 ///
-/// `cargo bench` does. `cargo test --benches` only checks that everything runs, and `--list` only
-/// prints names.
+/// False under `cargo test --benches`, which only checks that the benchmarks run, and with
+/// `--list`, which only prints their names.
 pub fn measures() -> bool {
     has_flag("--bench") && !has_flag("--list") && !has_flag("--test")
 }
@@ -26,8 +26,8 @@ pub fn has_flag(flag: &str) -> bool {
     std::env::args().any(|argument| argument == flag)
 }
 
-/// The number of samples to take, for a target without criterion: a tenth with `--quick`, and one
-/// if this run does not measure.
+/// The number of samples that a bench target without criterion should take: normally `wanted`, a
+/// tenth of that with `--quick`, and a single sample in a test run.
 pub fn sample_count(wanted: usize) -> usize {
     if !measures() {
         1
@@ -38,7 +38,8 @@ pub fn sample_count(wanted: usize) -> usize {
     }
 }
 
-/// The exit status of a target, after its tables.
+/// Returns a bench target's exit status, and prints an error if any measurement failed. Call this
+/// after printing the result tables, because the error message refers to them.
 pub fn exit_status(failed_rows: usize) -> ExitCode {
     if failed_rows == 0 {
         return ExitCode::SUCCESS;

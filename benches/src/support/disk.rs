@@ -11,7 +11,8 @@ use tempfile::TempDir;
 
 use crate::support::stopwatch::{SILENCE, now, pause};
 
-/// A line for the user if this directory is in memory, else an empty text. It needs Linux.
+/// Returns a warning if `folder` is on an in-memory file system such as tmpfs, where fsync timings
+/// are meaningless. Otherwise returns an empty string. The check works only on Linux.
 pub fn memory_note(folder: &Path) -> &'static str {
     if is_in_memory(folder) {
         "No fsync reached a disk: the target directory is in memory. Point CARGO_TARGET_DIR at a \
@@ -33,7 +34,8 @@ fn is_in_memory(_: &Path) -> bool {
     false
 }
 
-/// A preallocated file, and a storage.
+/// Times two kinds of durable write: a *raw write* to a preallocated plain file, and a write
+/// through `DiskStorage`.
 pub struct Disk {
     file: RawFile,
     store: DiskStorage,
@@ -42,9 +44,11 @@ pub struct Disk {
     _folder: TempDir,
 }
 
-/// The size of a raw write: one sector, which holds a record of term and vote.
+/// The size in bytes of each write to the plain file: one disk sector, which is enough to store a
+/// term and a vote.
 const RECORD: usize = 512;
-/// Raw writes go to one record after the other, so that they do not all hit the same sector.
+/// The number of records in the plain file. Writes cycle through the records, so that they do not
+/// all hit the same sector.
 const RECORDS: u64 = 2048;
 
 /// A preallocated file for raw writes.
@@ -56,14 +60,15 @@ struct RawFile {
 impl RawFile {
     fn create(path: &Path) -> io::Result<RawFile> {
         let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
-        // Preallocated: later writes change neither the length nor the blocks of the file.
-        // In small parts, because syncs are slower in a file that one long write has filled.
+        // Fill the file in advance, so that the timed writes neither extend it nor allocate blocks.
+        // Use many small writes, because later fsyncs are slower if the file was filled by one
+        // large write.
         (0..RECORDS).try_for_each(|_| file.write_all(&[0; RECORD]))?;
         file.sync_all()?;
         Ok(RawFile { file, writes: 0 })
     }
 
-    /// Writes one record in place and syncs it.
+    /// Overwrites the next record and fsyncs it.
     fn write(&mut self) -> io::Result<()> {
         self.writes += 1;
         let record = [self.writes as u8; RECORD];
@@ -75,7 +80,7 @@ impl RawFile {
 }
 
 impl Disk {
-    /// Creates both in a new directory under `scratch`.
+    /// Creates the plain file and the `DiskStorage` in a new directory under `scratch`.
     ///
     /// # Errors
     /// If the directory or the file can't be created.
@@ -98,7 +103,8 @@ impl Disk {
         })
     }
 
-    /// Writes 512 bytes in place and fsyncs them; then pauses for [`SILENCE`].
+    /// Returns the time taken to overwrite 512 bytes of the plain file and fsync them. Pauses for
+    /// [`SILENCE`] afterwards.
     ///
     /// # Errors
     /// If the disk fails.
@@ -106,14 +112,16 @@ impl Disk {
         self.raw_without_pause().inspect(|_| pause(SILENCE))
     }
 
-    /// The same for the floor of commits, which leave the disk no time to become idle.
+    /// Times a write and fsync of the plain file, without pausing afterwards. The lower bound for
+    /// commit latency uses this, because back-to-back commits do not let the disk go idle either.
     pub(crate) fn raw_without_pause(&mut self) -> io::Result<Duration> {
         let begin = now();
         self.file.write()?;
         Ok(now().since(begin))
     }
 
-    /// Writes term and vote through [`DiskStorage`]; then pauses for [`SILENCE`].
+    /// Returns the time taken to persist a term and a vote through [`DiskStorage`]. Pauses for
+    /// [`SILENCE`] afterwards.
     ///
     /// # Panics
     /// If the disk fails.

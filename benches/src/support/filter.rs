@@ -6,13 +6,15 @@
 
 use criterion::Criterion;
 
-/// The options of criterion whose value may be the next argument.
+/// Criterion's options that take a value. The argument after such an option is not a filter.
 const WITH_VALUE: &str = "-b -c -s --baseline --baseline-lenient --color --colour \
     --confidence-level --format --load-baseline --measurement-time --noise-threshold --nresamples \
     --output-format --plotting-backend --profile-time --sample-size --save-baseline \
     --significance-level --warm-up-time";
 
-/// A target, a word, and the text that stands for this word in the names of that target.
+/// The rules for rewriting a filter, as `(bench target, topic word, replacement)`. Within that
+/// target, the word that the user typed is replaced by the text that the benchmark names actually
+/// contain. An empty replacement matches all of the target's benchmarks.
 const TOPICS: [(&str, &str, &str); 6] = [
     ("elections", "elections", ""),
     ("elections", "election", ""),
@@ -22,7 +24,8 @@ const TOPICS: [(&str, &str, &str); 6] = [
     ("replication", "commits", "commit"),
 ];
 
-/// Applies the command line to the benchmarks of this target.
+/// Configures criterion from the command line, with any topic word in the filter expanded to match
+/// the benchmark names of `target`.
 pub(crate) fn configure(criterion: Criterion, target: &str) -> Criterion {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let criterion = criterion.configure_from_args();
@@ -32,7 +35,8 @@ pub(crate) fn configure(criterion: Criterion, target: &str) -> Criterion {
     }
 }
 
-/// The filter among these arguments, for the names of this target. `None` if it needs no change.
+/// Finds the benchmark filter among the command-line arguments, and rewrites its topic words to
+/// match the benchmark names of `target`. Returns `None` if there is nothing to rewrite.
 pub fn translate(arguments: &[String], target: &str) -> Option<String> {
     let (mut words, mut given) = (arguments.iter(), None);
     while let Some(word) = words.next() {
@@ -49,7 +53,8 @@ pub fn translate(arguments: &[String], target: &str) -> Option<String> {
         if meaning.is_empty() {
             filter = filter.replace(&format!("{word}/"), word);
         }
-        // The empty group takes the place of the last letter, as in `commits?`.
+        // The filter is a regular expression. Append an empty group, so that a quantifier after the
+        // word does not apply to the replacement's last letter: `commits?` becomes `commit()?`.
         filter = filter.replace(word, &format!("{meaning}()"));
     }
     (filter != *given?).then_some(filter)

@@ -7,16 +7,18 @@ use std::sync::Arc;
 use super::processes::spawn;
 use super::statistics::Turns;
 
-/// The limit for [`Load::stolen`].
+/// The machine counts as too busy if CPU steal time ([`Load::stolen`]) exceeds this fraction.
 const MAX_STOLEN: f64 = 0.1;
 
-/// The limit for [`Load::others`].
+/// The machine counts as too busy if other programs use more than this fraction of the CPU time
+/// ([`Load::others`]).
 const MAX_OTHERS: f64 = 0.2;
 
-/// Fewer ticks than this give no reliable shares. Each processor has 100 a second.
+/// The minimum denominator when computing a fraction of CPU time, in clock ticks (100 per second
+/// and CPU). Without it, a few ticks in a very short run could look like a high load.
 const MIN_TICKS: u64 = 100;
 
-/// Starts threads that spin until the result is dropped.
+/// Starts threads that spin until the returned handle is dropped.
 pub fn occupy_processors(threads: usize) -> Arc<()> {
     let load = Arc::new(());
     for _ in 0..threads {
@@ -26,34 +28,35 @@ pub fn occupy_processors(threads: usize) -> Arc<()> {
     load
 }
 
-/// CPU time since the start of the machine, in the ticks of Linux.
+/// A reading of Linux's cumulative CPU time counters, in clock ticks.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ticks {
     all: u64,
     idle: u64,
     stolen: u64,
-    /// All processes, in user mode.
+    /// The user-mode CPU time of all processes.
     user: u64,
-    /// This process and its children that have ended, in user mode.
+    /// The user-mode CPU time of this process, and of its children that have exited.
     own: u64,
 }
 
 impl Ticks {
-    /// The current values. They are zero on other systems.
+    /// Reads the current counters. They are all zero on systems other than Linux.
     pub fn now() -> Ticks {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         Ticks::parse(&read("/proc/stat"), &read("/proc/self/stat")).unwrap_or_default()
     }
 
-    /// From the texts of `/proc/stat` and `/proc/self/stat`.
+    /// Parses the contents of `/proc/stat` (`machine`) and `/proc/self/stat` (`process`).
     pub fn parse(machine: &str, process: &str) -> Option<Ticks> {
         let field = |line: &str, index| line.split_whitespace().nth(index)?.parse::<u64>().ok();
         let sum = |line, indices: &[usize]| -> Option<u64> {
             indices.iter().map(|&index| field(line, index)).sum()
         };
-        // user, nice, system, idle, iowait, irq, softirq, steal
+        // The fields are: user, nice, system, idle, iowait, irq, softirq, steal.
         let machine = machine.strip_prefix("cpu ")?;
-        // The name of the program may contain anything. utime and cutime follow it.
+        // The program name is in parentheses and may contain any character, so count fields from
+        // the last `)`. Fields 11 and 13 are then utime and cutime.
         let (_, process) = process.rsplit_once(')')?;
         Some(Ticks {
             all: sum(machine, &[0, 1, 2, 3, 4, 5, 6, 7])?,
@@ -65,12 +68,13 @@ impl Ticks {
     }
 }
 
-/// The CPU time that a run did not have, as shares from 0 to 1.
+/// How much CPU time was unavailable to a benchmark run, as fractions from 0 to 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Load {
-    /// What the host of a virtual machine withheld, of the time in which CPUs had work.
+    /// Steal time (CPU time withheld by the hypervisor), as a fraction of non-idle CPU time.
     pub stolen: f64,
-    /// What other programs used, of the time of all CPUs.
+    /// The user-mode CPU time of other programs, as a fraction of all CPU time, including idle
+    /// time.
     pub others: f64,
 }
 
@@ -80,7 +84,7 @@ impl Load {
         Load::between(begin, Ticks::now())
     }
 
-    /// The load between two moments.
+    /// The load between two readings of the counters.
     pub fn between(begin: Ticks, end: Ticks) -> Load {
         let passed = |ticks: fn(Ticks) -> u64| ticks(end).saturating_sub(ticks(begin));
         let share = |part: u64, whole: u64| part as f64 / whole.max(MIN_TICKS) as f64;
@@ -94,7 +98,8 @@ impl Load {
         }
     }
 
-    /// Two lines for the user if the machine was too busy for these rows, else an empty text.
+    /// Returns a warning if the machine was too busy for reliable results, or else an empty string.
+    /// The signs are high steal time, CPU use by other programs, and inconsistent ratios in `rows`.
     pub fn note(&self, rows: &[Turns]) -> String {
         let mut signs = Vec::new();
         if self.stolen > MAX_STOLEN {

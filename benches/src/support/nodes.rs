@@ -16,10 +16,10 @@ use serde::{Deserialize, Serialize};
 
 use super::stopwatch::{now, pause};
 
-/// Any key costs the same.
+/// The shared key for authenticated UDP. Its value does not affect performance.
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
-/// The transport. The benchmarks' names and tables use the text of its `Display`.
+/// The kind of transport. Its `Display` text appears in benchmark names and result tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wire {
     /// The sender runs the receiver's handler: [`LocalNetwork::direct`].
@@ -28,9 +28,9 @@ pub enum Wire {
     Local,
     /// UDP on loopback, one socket per node, with the default datagram size.
     Udp,
-    /// The same with datagrams of up to 60,000 bytes, which loopback does not fragment.
+    /// UDP with datagrams of up to 60,000 bytes, which loopback carries without IP fragmentation.
     WideUdp,
-    /// As `Udp`, with a shared key.
+    /// Like `Udp`, but every datagram is authenticated with a shared key.
     UdpWithKey,
 }
 
@@ -46,15 +46,16 @@ impl fmt::Display for Wire {
     }
 }
 
-/// The storage. The benchmarks' names and tables use the text of its `Display`.
+/// The kind of storage. Its `Display` text appears in benchmark names and result tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Store {
     /// [`MemoryStorage`].
     Memory,
     /// [`DiskStorage`], on the disk that holds the target directory.
     Durable,
-    /// [`MemoryStorage`] whose writes take a millisecond. They do not delay each other, as if each
-    /// node had its own disk. No lower bound includes these writes.
+    /// [`MemoryStorage`] that sleeps for 1 ms in each write. Writes on different nodes do not delay
+    /// each other, as if each node had its own disk. The measured lower bounds on latency do not
+    /// include this sleep.
     Simulated,
 }
 
@@ -68,7 +69,7 @@ impl fmt::Display for Store {
     }
 }
 
-/// The default configuration of a node. `node` counts from 0; the id is `node + 1`.
+/// The default configuration for the node with zero-based index `node`. Its node ID is `node + 1`.
 pub fn config(node: usize, nodes: usize) -> Config {
     let id = |node: usize| node as u64 + 1;
     let mut config = Config::new(id(node), (0..nodes).map(id));
@@ -76,7 +77,8 @@ pub fn config(node: usize, nodes: usize) -> Config {
     config
 }
 
-/// A configuration with timeouts that a busy machine does not exceed.
+/// A configuration with election timeouts so long that scheduling delays on a busy machine do not
+/// trigger elections.
 pub fn long_timeouts(node: usize, nodes: usize) -> Config {
     let mut config = config(node, nodes);
     config.election_timeout_min = Duration::from_millis(500);
@@ -85,7 +87,7 @@ pub fn long_timeouts(node: usize, nodes: usize) -> Config {
     config
 }
 
-/// Waits for a leader that has committed an entry of its term, and returns its index.
+/// Waits until a leader has committed an entry of its term. Returns the leader's index in `nodes`.
 ///
 /// # Panics
 /// If there is no leader within a minute.
@@ -125,15 +127,15 @@ fn local(network: &LocalNetwork, nodes: usize) -> Vec<Arc<dyn Transport>> {
         .collect()
 }
 
-/// The storage of a node. A durable one gets its own directory in `folder`.
+/// Creates a node's storage. A durable storage gets its own subdirectory of `folder`.
 pub fn store(store: Store, folder: &Path, node: usize) -> Box<dyn Storage> {
     match store {
         Store::Memory => Box::new(MemoryStorage::new()),
         Store::Durable => {
             let id = NodeId(node as u64 + 1);
             let storage = DiskStorage::open(node_folder(folder, node), id);
-            // Else the first leader would register the identities of all storages, with messages
-            // that are no part of an election.
+            // Hide the storage's identity. Otherwise the first leader would register every node's
+            // storage identity, and those extra messages would disturb the measured election.
             Box::new(HookedStorage::new(storage.expect("a storage")).without_identity())
         }
         Store::Simulated => {
@@ -146,7 +148,7 @@ pub fn store(store: Store, folder: &Path, node: usize) -> Box<dyn Storage> {
     }
 }
 
-/// Where the durable storage of a node is.
+/// The path of a node's data directory within `folder`.
 pub fn node_folder(folder: &Path, node: usize) -> PathBuf {
     folder.join(format!("node-{}", node + 1))
 }
@@ -169,7 +171,8 @@ fn udp(nodes: usize, change: fn(&mut UdpConfig)) -> Vec<Arc<dyn Transport>> {
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let bind = |node| {
         let mut config = UdpConfig::new(NodeId(node as u64 + 1), CLUSTER, listen);
-        // The clocks of elections jump, so a question would be due at the same time as a campaign.
+        // Turn off the failure detector. The election benchmarks advance manual clocks in jumps, so
+        // a probe of the leader's process would become due just as the measured election starts.
         config.check_processes = false;
         change(&mut config);
         UdpTransport::bind(config).expect("a socket")
@@ -186,5 +189,5 @@ fn udp(nodes: usize, change: fn(&mut UdpConfig)) -> Vec<Arc<dyn Transport>> {
         .collect()
 }
 
-/// One id for all clusters is enough: each has its own ports.
+/// The cluster ID. Clusters can share this ID, because each cluster uses its own ports.
 pub const CLUSTER: u64 = 1;

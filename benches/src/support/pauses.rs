@@ -9,10 +9,11 @@ use super::processes::spawn;
 use super::results::nanos;
 use super::stopwatch::{now, pause};
 
-/// The time of one sleep. A pause seems shorter by up to this much.
+/// How long the monitoring thread sleeps at a time. A stall that overlaps a sleep is underestimated
+/// by up to this much.
 const SLEEP: Duration = Duration::from_millis(2);
 
-/// The handle of that thread, which ends when this is dropped.
+/// A handle to the thread that measures scheduling pauses. Dropping the handle stops the thread.
 pub(crate) struct Pauses(Arc<AtomicU64>);
 
 impl Pauses {
@@ -22,7 +23,8 @@ impl Pauses {
         spawn("pauses", move || {
             while let Some(longest) = shared.upgrade() {
                 pause(SLEEP);
-                // Each interval begins where the last one ended, so no pause falls between two.
+                // Measure from the previous wake-up instead of from the start of the sleep, so that
+                // a stall between two sleeps is also counted.
                 let before = std::mem::replace(&mut woke, now());
                 let late = woke.since(before).saturating_sub(SLEEP);
                 longest.fetch_max(nanos(late), Ordering::Relaxed);

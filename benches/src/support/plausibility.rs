@@ -1,26 +1,28 @@
 //! The result tables divide each latency by a lower bound, which is itself measured and can be
 //! distorted by noise. This module detects implausible bounds, so that the tables omit the ratio.
 
-/// A lower bound and the median that it should bound, in nanoseconds.
+/// One result row's median latency and its measured lower bound. All times are in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Bound {
     /// The number of nodes.
     pub nodes: usize,
-    /// Whether there is a second round of messages.
+    /// Whether pre-vote is on, which adds a second round of messages.
     pub pre_vote: bool,
-    /// The median of the elections or commits.
+    /// The median election or commit latency.
     pub measured: f64,
-    /// The whole lower bound, with a durable write if there is one.
+    /// The complete lower bound: the time for the messages, plus one disk write for durable nodes.
     pub floor: f64,
-    /// The lower bound without that write.
+    /// The part of the lower bound that is spent on messages, excluding the disk write.
     pub messages: f64,
 }
 
 impl Bound {
-    /// Why this lower bound is implausible among `rows`, which have the same transport and storage.
+    /// Returns the reason why this lower bound is implausible, or `None` if it is plausible. It
+    /// must not exceed the measured latency, nor the bound of a row that needs at least as many
+    /// messages. All `rows` must use the same transport and storage.
     ///
-    /// Only the messages are compared between rows. The write is the same work in each, and varies
-    /// by more than the messages of two further nodes take.
+    /// The comparison between rows excludes the disk write. Every row does the same write, and its
+    /// noise would hide the small cost of messaging two more nodes.
     pub fn doubt(&self, rows: &[Bound]) -> Option<&'static str> {
         let undercuts = |other: &Bound| {
             other.nodes >= self.nodes
@@ -37,7 +39,7 @@ impl Bound {
     }
 }
 
-/// The line below a row that has no ratio for this reason.
+/// Formats the note that explains why a table row shows no ratio. `doubt` is the reason.
 pub fn no_ratio(doubt: &str) -> String {
     format!("    no ratio: {doubt}, so it is not a lower bound")
 }

@@ -5,13 +5,14 @@
 
 use crate::support::statistics::quantile;
 
-/// One diagram. Several are drawn below each other.
+/// One diagram of a plot. Multiple diagrams are stacked vertically.
 pub struct Diagram {
-    /// The line above it.
+    /// The title above the diagram.
     pub title: String,
-    /// What the times are.
+    /// The label of the time axis.
     pub axis: &'static str,
-    /// The labelled times of the axis, in milliseconds. The first and the last are its ends.
+    /// The tick positions on the time axis, in milliseconds. The axis runs from the first tick to
+    /// the last.
     pub ticks: Vec<f64>,
     /// The distributions.
     pub lines: Vec<Line>,
@@ -23,15 +24,14 @@ pub struct Line {
     pub name: String,
     /// The samples, in nanoseconds.
     pub times: Vec<u64>,
-    /// Other samples, for a dashed line.
+    /// A second set of samples, drawn as a dashed line in the same colour. May be empty.
     pub dashed: Vec<u64>,
-    /// Points of another distribution to compare with: the part of its samples, 0 to 1, that do not
-    /// exceed a time in milliseconds.
+    /// Reference points to draw as circles, each as `(quantile from 0 to 1, time in milliseconds)`.
     pub marks: Vec<(f64, f64)>,
 }
 
 impl Line {
-    /// A line without a dashed one and without marks.
+    /// Creates a plain solid line, with no dashed line or reference points.
     pub fn solid(name: &str, times: &[u64]) -> Line {
         Line {
             name: name.into(),
@@ -42,11 +42,11 @@ impl Line {
     }
 }
 
-/// The ticks of the series 1, 2, 5, 10 that enclose all samples.
+/// Chooses axis ticks that cover all samples, in milliseconds, from the series 1, 2, 5, 10, 20, ...
 pub fn ticks_around(lines: &[Line]) -> Vec<f64> {
     let times = lines.iter().flat_map(|line| &line.times);
     let [min, max] = [times.clone().min(), times.max()].map(|time| time.copied().unwrap_or(0));
-    // In nanoseconds, from 10 microseconds on.
+    // The candidate ticks are in nanoseconds, and start at 10 µs.
     let decades = (4..13).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
     let series: Vec<u64> = decades.collect();
     let first = series.iter().rposition(|&tick| tick <= min).unwrap_or(0);
@@ -61,13 +61,14 @@ pub fn ticks_around(lines: &[Line]) -> Vec<f64> {
 const WIDTH: f64 = 800.0;
 const LEFT: f64 = 60.0;
 const RIGHT: f64 = 600.0;
-/// The height of a diagram with its title and the numbers of its axis, and of the plot itself.
+/// `HEIGHT` is the height of a whole diagram, including its title and axis labels. `PLOT` is the
+/// height of the plotting area alone.
 const HEIGHT: f64 = 300.0;
 const PLOT: f64 = 210.0;
 /// The space above a plot, for its title.
 const TOP: f64 = 40.0;
 
-/// The colours of the lines. They are readable on both backgrounds.
+/// The colours of the lines, chosen to be readable in both the light and the dark theme.
 const COLOURS: [&str; 6] = [
     "#2f81d0", "#d9730d", "#2b9a66", "#c2439b", "#8a6fd1", "#e5322d",
 ];
@@ -89,8 +90,11 @@ const STYLE: &str = "\
 </style>
 ";
 
-/// Draws the diagrams. `legend` explains solid lines, dashed lines and marks. The last lines of all
-/// diagrams have the same colours.
+/// Renders the diagrams as one SVG image. `legend` holds the captions for solid lines, dashed lines
+/// and circles, in that order.
+///
+/// Colours are aligned at the end of each diagram's list of lines, so the last line has the same
+/// colour in every diagram.
 pub fn svg(diagrams: &[Diagram], legend: Option<[&str; 3]>) -> String {
     let height = HEIGHT * diagrams.len() as f64 + 10.0;
     let mut svg = format!(
@@ -109,7 +113,8 @@ pub fn svg(diagrams: &[Diagram], legend: Option<[&str; 3]>) -> String {
 }
 
 impl Diagram {
-    /// The title, the grid and its numbers. The upper edge of the plot is at `top`.
+    /// Draws the title, the grid and the axis labels. `top` is the y coordinate of the plotting
+    /// area's upper edge.
     fn axes(&self, top: f64) -> String {
         let mut svg = text(LEFT, top - 14.0, "title", &self.title);
         let bottom = top + PLOT;
@@ -127,7 +132,8 @@ impl Diagram {
         svg + &text(middle, bottom + 36.0, "middle", self.axis)
     }
 
-    /// The lines, which skip the first `unused` colours, and their names.
+    /// Draws the curves and their legend. The curves take their colours from `COLOURS`, starting at
+    /// index `unused`.
     fn lines_and_legend(&self, top: f64, unused: usize, legend: Option<[&str; 3]>) -> String {
         let (mut svg, bottom) = (String::new(), top + PLOT);
         let (from, middle, to) = (RIGHT + 16.0, RIGHT + 28.0, RIGHT + 40.0);
@@ -154,7 +160,7 @@ impl Diagram {
         svg + &circle(GREY, middle, y(2)) + &label(y(2), legend[2])
     }
 
-    /// The path of a cumulative distribution.
+    /// Returns the SVG path data for the cumulative distribution of `times`.
     fn curve(&self, bottom: f64, times: &[u64]) -> String {
         let point = |step| {
             let part = f64::from(step) / f64::from(STEPS);
@@ -165,7 +171,7 @@ impl Diagram {
         (0..=STEPS).filter_map(point).collect()
     }
 
-    /// The position of a time in milliseconds. Times outside the axis are at its ends.
+    /// Converts a time in milliseconds to an x coordinate, clamped to the ends of the axis.
     fn x(&self, time: f64) -> f64 {
         let end = |tick: Option<&f64>| tick.map_or(0.0, |tick| tick.ln());
         let (first, last) = (end(self.ticks.first()), end(self.ticks.last()));
@@ -192,7 +198,7 @@ fn grid((x1, y1): (f64, f64), (x2, y2): (f64, f64)) -> String {
     format!("<path class=\"grid\" d=\"M{x1:.1} {y1:.1}L{x2:.1} {y2:.1}\"/>\n")
 }
 
-/// A text. `role` is `title`, or where the text is anchored.
+/// Returns an SVG text element. `role` is either `title` or a `text-anchor` value such as `middle`.
 fn text(x: f64, y: f64, role: &str, text: &str) -> String {
     let role = match role {
         "title" => "class=\"title\"".to_string(),

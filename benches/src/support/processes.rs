@@ -11,11 +11,13 @@ use biglock_launcher::Process;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The first argument of a child. The second is its description. In a test program, the first one
-/// selects the test of this name, which must run the child.
+/// The first command-line argument of a child process. The second is its configuration as JSON.
+///
+/// A test executable treats this argument as a test filter, so it needs a test of this name that
+/// runs the child's code.
 const CHILD: &str = "child_process";
 
-/// Fails on a system without signals.
+/// Returns an error on platforms without Unix signals.
 pub(crate) fn check_signals() -> Result<(), String> {
     if cfg!(unix) {
         Ok(())
@@ -24,11 +26,12 @@ pub(crate) fn check_signals() -> Result<(), String> {
     }
 }
 
-/// From now on, Ctrl-C and SIGTERM also end the children that `biglock_launcher` has started. A
-/// stopped node and etcd would not notice that their standard input closes.
+/// Installs a handler so that Ctrl-C and SIGTERM also terminate all child processes started by
+/// `biglock_launcher`. Most children exit by themselves when their standard input closes, but etcd
+/// does not, and a node suspended by SIGSTOP cannot.
 ///
 /// # Panics
-/// If the system refuses a handler.
+/// If the signal handler cannot be installed.
 pub fn end_children_on_signal() {
     #[cfg(unix)]
     {
@@ -46,15 +49,16 @@ pub fn end_children_on_signal() {
     }
 }
 
-/// Runs this program as a child with this description.
+/// Builds a command that runs the current executable as a child process, with `description` as its
+/// configuration.
 pub(crate) fn child_command(description: &impl Serialize) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("the path of this program"));
     command.args([CHILD, &json(description)]);
     command
 }
 
-/// Starts a child, and a thread that passes each of its reports to `on_report`. It skips all other
-/// lines.
+/// Starts a child process, and a thread that parses each line of the child's output as JSON and
+/// passes it to `on_report`. Lines that do not parse as an `R` are ignored.
 pub(crate) fn start<R: DeserializeOwned>(
     mut command: Command,
     mut on_report: impl FnMut(R) + Send + 'static,
@@ -67,22 +71,25 @@ pub(crate) fn start<R: DeserializeOwned>(
     started.map_err(|why| why.to_string())
 }
 
-/// Sends an order. A child that has ended misses it.
+/// Writes a command to the child's standard input. The command is dropped if the child has exited.
 pub(crate) fn order(child: &mut Process, order: &impl Serialize) {
     let _ = child.write_stdin(&(json(order) + "\n"));
 }
 
-/// The description with which this process was started. `None` if it is not a child.
+/// Returns the configuration that the parent passed on the command line, or `None` if this process
+/// was not started as a benchmark's child.
 pub(crate) fn description<T: DeserializeOwned>() -> Option<T> {
     let mut arguments = std::env::args().skip(1);
     arguments.next().filter(|first| first == CHILD)?;
     let description = arguments.next().expect("a description");
-    // A test program may have begun a line.
+    // The test harness may have printed an unfinished line. End that line, so that the first JSON
+    // report is on a line of its own.
     let _ = writeln!(io::stdout());
     Some(serde_json::from_str(&description).expect("a valid description"))
 }
 
-/// The orders for this child. They end when its parent ends, for any reason.
+/// Reads the parent's commands from standard input. The iterator ends when the parent exits for any
+/// reason, because that closes the pipe.
 pub(crate) fn orders<T: DeserializeOwned>() -> impl Iterator<Item = T> {
     let lines = io::stdin().lines().map_while(Result::ok);
     lines.map(|line| serde_json::from_str(&line).expect("an order"))
@@ -90,7 +97,7 @@ pub(crate) fn orders<T: DeserializeOwned>() -> impl Iterator<Item = T> {
 
 /// Sends a report to the parent of this child.
 pub(crate) fn report(report: &impl Serialize) {
-    // It fails if the parent has ended, and then this process ends, too.
+    // The write fails if the parent has exited. Ignore the error, as this process then exits too.
     let _ = writeln!(io::stdout(), "{}", json(report));
 }
 

@@ -19,7 +19,7 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// These totals with one more sample.
+    /// Returns these totals with `sample` added.
     pub(crate) fn with(self, sample: u64) -> Totals {
         Totals {
             count: self.count + 1,
@@ -30,7 +30,8 @@ impl Totals {
     }
 }
 
-/// Records a sample. All samples so far have the same chance of being in `kept`.
+/// Records a sample, so that every sample seen so far is equally likely to be in `kept`. Once
+/// `kept` is full, either the new sample or the sample that it evicts is added to `omitted`.
 pub fn record(kept: &mut Vec<u64>, omitted: &mut Totals, mut sample: u64) {
     if kept.len() < CAPACITY {
         return kept.push(sample);

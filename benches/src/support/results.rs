@@ -1,7 +1,8 @@
-//! The samples of the last run, saved as JSON in `target/tmp` for the summary.
+//! Saves the samples of the latest run as JSON in `target/tmp`, and loads them for the result
+//! tables.
 //!
-//! The latency of each election is saved separately here, because criterion keeps only the means of
-//! several elections.
+//! The tables need the latency of each individual election, whereas criterion's own files hold only
+//! means over several elections.
 
 use std::fs;
 use std::io;
@@ -16,32 +17,34 @@ use crate::measures;
 use crate::support::plausibility::Bound;
 use crate::support::statistics::{Turns, median};
 
-/// The elections of one configuration, with the lower bound and the durable writes that were
-/// measured in turn with them. All times are in nanoseconds.
+/// The election latencies of one cluster configuration, plus the lower bound and disk write times
+/// that were measured after each election. All times are in nanoseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Elections {
-    /// The name of the transport, or "pure" for the protocol without one.
+    /// The name of the transport, or "pure" if the Raft state machines were called directly.
     pub wire: String,
-    /// The name of the storage. `None` for the protocol alone.
+    /// The name of the storage, or `None` if the Raft state machines ran without storage.
     pub store: Option<String>,
     /// Number of nodes.
     pub nodes: usize,
     /// Whether pre-vote is on.
     pub pre_vote: bool,
-    /// (a) Until the candidate is leader.
+    /// The times until the candidate is leader, labelled "(a)" in the tables.
     pub leader: Pair,
-    /// (b) Until a majority knows the leader.
+    /// The times until a majority knows the new leader, labelled "(b)" in the tables.
     pub majority: Pair,
-    /// Durable writes to a plain file.
+    /// The latencies of a write and fsync to a plain file.
     pub raw_write: Vec<u64>,
-    /// Durable writes through `DiskStorage`.
+    /// The latencies of a durable write through `DiskStorage`.
     pub store_write: Vec<u64>,
     /// Number of discarded elections.
     pub rejected: usize,
 }
 
 impl Elections {
-    /// The floor of one end of these elections, with these durable writes. `None` without a floor.
+    /// Returns the median latency and lower bound for `end`, which is `self.leader` or
+    /// `self.majority`. The disk write times in `writes` are added to the bound. Returns `None` if
+    /// no lower bound was measured.
     pub(crate) fn bound(&self, end: &Pair, writes: &[u64]) -> Option<Bound> {
         let turns = end.turns(writes)?;
         Some(Bound {
@@ -54,18 +57,21 @@ impl Elections {
     }
 }
 
-/// Samples and their lower bound, in nanoseconds.
+/// Election latencies, each paired with a lower bound, in nanoseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Pair {
-    /// The elections.
+    /// The latency of each election.
     pub measured: Vec<u64>,
-    /// The lower bound of each, measured right after it.
+    /// The time that an election's messages alone take, measured right after each election.
     pub floor: Vec<u64>,
 }
 
 impl Pair {
-    /// The elections beside their floor, to which these durable writes are added. An election has
-    /// one, because the candidate and the voters write at the same time. `None` without a floor.
+    /// Compares the election latencies with their lower bounds. Returns `None` if no lower bound
+    /// was measured.
+    ///
+    /// For durable nodes, one disk write time from `writes` is added to each bound. Only one write
+    /// counts per election, because the candidate and the voters write in parallel.
     pub(crate) fn turns(&self, writes: &[u64]) -> Option<Turns> {
         let writes = writes.iter().chain(iter::repeat(&0));
         let floor = self.floor.iter().zip(writes);
@@ -74,7 +80,7 @@ impl Pair {
     }
 }
 
-/// The committed commands of one configuration.
+/// The commit measurements of one configuration.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Commits {
     /// The name of the transport.
@@ -85,21 +91,22 @@ pub struct Commits {
     pub nodes: usize,
     /// Number of commands in flight.
     pub in_flight: usize,
-    /// Whether they were proposed in one batch.
+    /// Whether the commands in flight were proposed as one batch, instead of individually.
     pub at_once: bool,
-    /// Number of commands and nanoseconds of each sample.
+    /// Each sample as `(commands committed, elapsed nanoseconds)`.
     pub samples: Vec<(u64, u64)>,
-    /// The lower bound of a single command in nanoseconds, measured in turn with the commands. Only
-    /// for one command in flight.
+    /// Samples of the lower bound on commit latency, in nanoseconds, measured alternately with the
+    /// real commits. Empty unless `in_flight` is 1.
     #[serde(default)]
     pub floor: Vec<u64>,
-    /// The same without the durable write.
+    /// The part of each `floor` sample that is spent on messages, excluding the disk write.
     #[serde(default)]
     pub messages: Vec<u64>,
 }
 
 impl Commits {
-    /// All commands divided by their time in seconds, so slow ones count. `None` without samples.
+    /// The throughput in commands per second, or `None` if there are no samples. It is computed
+    /// from totals instead of a median, so that occasional slow commits lower the result.
     pub fn per_second(&self) -> Option<f64> {
         let commands: u64 = self.samples.iter().map(|(commands, _)| commands).sum();
         let nanos: u64 = self.samples.iter().map(|(_, nanos)| nanos).sum();
@@ -107,15 +114,15 @@ impl Commits {
     }
 }
 
-/// The most samples that are kept of one configuration.
+/// The maximum number of samples kept per configuration.
 pub(crate) const MAX_SAMPLES: usize = 50_000;
 
-/// A time as a sample.
+/// Converts a duration to nanoseconds, the unit of all samples.
 pub fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Adds a sample, unless there are `MAX_SAMPLES`.
+/// Appends a sample, unless `samples` already holds `MAX_SAMPLES`.
 pub fn add(samples: &mut Vec<u64>, took: Duration) {
     if samples.len() < MAX_SAMPLES {
         samples.push(nanos(took));
@@ -131,7 +138,7 @@ pub fn save(scratch: &Path, target: &str, measured: &impl Serialize) -> io::Resu
     fs::write(path(scratch, target), serde_json::to_vec(measured)?)
 }
 
-/// Saves the results of a bench target, if this run measures and has any.
+/// Saves the results of a bench target, unless they are empty or this is only a test run.
 ///
 /// # Panics
 /// If the file can't be written.
@@ -141,7 +148,8 @@ pub fn save_if_measured(scratch: &Path, target: &str, measured: &[impl Serialize
     }
 }
 
-/// The saved results of a bench target, and their age. `None` if it has not run.
+/// Loads a bench target's saved results, and returns them with the file's age. Returns `None` if
+/// the file is missing or unreadable.
 pub fn load<T: DeserializeOwned>(scratch: &Path, target: &str) -> Option<(T, Duration)> {
     let path = path(scratch, target);
     let age = fs::metadata(&path)

@@ -1,6 +1,6 @@
 //! Computes means and quantiles, and the ratio between two series of alternating measurements.
 
-/// The value below which `part` of the samples lie, 0 to 1. `None` without samples.
+/// The quantile `part` (from 0 to 1) of the samples, or `None` if there are no samples.
 pub fn quantile(samples: &[u64], part: f64) -> Option<f64> {
     let mut sorted = samples.to_vec();
     sorted.sort_unstable();
@@ -13,8 +13,7 @@ pub fn median(samples: &[u64]) -> Option<f64> {
     quantile(samples, 0.5)
 }
 
-/// The value that 99 % of the samples do not exceed. `None` of fewer than 100 samples, which
-/// cannot show one case in a hundred.
+/// The 99th percentile, or `None` if there are fewer than 100 samples, too few to estimate it.
 pub fn p99(samples: &[u64]) -> Option<f64> {
     quantile(samples, 0.99).filter(|_| samples.len() >= 100)
 }
@@ -30,28 +29,32 @@ pub fn mean(samples: &[u64]) -> Option<f64> {
     (!samples.is_empty()).then(|| samples.iter().sum::<u64>() as f64 / samples.len() as f64)
 }
 
-/// The factor by which the two ratios of [`Turns`] may differ.
+/// [`Turns`] computes both a ratio of medians and a median of ratios. If they differ by more than
+/// this factor, the machine was probably too busy for a reliable result.
 const MAX_DISAGREEMENT: f64 = 1.25;
 
-/// The ratios of fewer turns than this differ by chance.
+/// The minimum number of sample pairs for `Turns::disagree` to report a disturbance. With fewer
+/// pairs, the ratios that it compares can differ by chance.
 const MIN_TURNS: usize = 20;
 
-/// The medians of a measurement and of its reference, such as a lower bound. A turn is one sample
-/// of each, taken one after the other, so that a slowdown of the machine affects both.
+/// Compares a series of measurements with a reference series, such as a lower bound.
+///
+/// The samples come in pairs, called *turns*. The two samples of a pair are taken back to back, so
+/// that a slowdown of the machine affects both.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Turns {
-    /// The number of turns.
+    /// The number of sample pairs.
     pub count: usize,
     /// The median of the measurement.
     pub measured: f64,
     /// The median of the reference.
     pub reference: f64,
-    /// The median of the ratios within each turn.
+    /// The median of `measured / reference` over the individual pairs.
     pub median_ratio: f64,
 }
 
 impl Turns {
-    /// Of pairs of a sample and its reference. `None` without any.
+    /// Summarises `(measured, reference)` pairs. Returns `None` if there are no pairs.
     pub fn of(turns: impl IntoIterator<Item = (f64, f64)>) -> Option<Turns> {
         let turns: Vec<(f64, f64)> = turns.into_iter().collect();
         let median = |value: fn(&(f64, f64)) -> f64| {
@@ -67,7 +70,7 @@ impl Turns {
         })
     }
 
-    /// The same of two lists of times.
+    /// Pairs two lists of times by index and summarises them. Returns `None` if either is empty.
     pub fn of_times(measured: &[u64], reference: &[u64]) -> Option<Turns> {
         let turns = measured.iter().zip(reference);
         Turns::of(turns.map(|(&measured, &reference)| (measured as f64, reference as f64)))
@@ -78,7 +81,8 @@ impl Turns {
         self.measured / self.reference
     }
 
-    /// Whether the two ratios differ so much that other work must have disturbed the turns.
+    /// Whether the ratio of the medians and the median of the ratios differ so much that other load
+    /// on the machine must have disturbed the measurement.
     pub fn disagree(&self) -> bool {
         let factor = self.ratio() / self.median_ratio;
         self.count >= MIN_TURNS && factor.max(factor.recip()) > MAX_DISAGREEMENT

@@ -4,8 +4,8 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The pause before each election and each round of the lower bound. Threads that woke up without
-/// need are asleep again, and both measurements start on an idle machine.
+/// The pause between measurements of an election or its lower bound. It lets all threads go back to
+/// sleep, so that each measurement starts on an idle machine.
 pub const SILENCE: Duration = Duration::from_micros(200);
 
 /// Nanoseconds since the first call of [`now`]. Comparable between threads.
@@ -27,7 +27,8 @@ pub fn now() -> Moment {
     Moment(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Leaves the CPU idle for this time. There is no event to wait for.
+/// Sleeps for the full `time`, even if the thread is unparked. Use it for deliberate delays, where
+/// there is no event to wait for.
 pub fn pause(time: Duration) {
     let from = now();
     loop {

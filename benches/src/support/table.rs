@@ -4,10 +4,10 @@
 
 use std::fmt::Display;
 
-/// The longest line that a note may fill.
+/// The maximum line length of a note, in characters. Longer notes are truncated.
 const MAX_LINE: usize = 100;
 
-/// The columns of a table. The first one has the label of each row.
+/// The column layout of a table. The first column holds the row labels.
 #[derive(Clone, Debug)]
 pub struct Table {
     columns: Vec<Column>,
@@ -22,7 +22,7 @@ struct Column {
 }
 
 impl Table {
-    /// A table with only the column of the labels.
+    /// Creates a table with just its first column, which holds the row labels.
     pub fn new(title: &str, width: usize) -> Table {
         let empty = Table {
             columns: Vec::new(),
@@ -41,7 +41,7 @@ impl Table {
         self.add(titles, width, false)
     }
 
-    /// Switches to the syntax of Markdown.
+    /// Formats the table as Markdown instead of plain text.
     pub fn markdown(mut self) -> Table {
         self.is_markdown = true;
         self
@@ -61,7 +61,7 @@ impl Table {
         self
     }
 
-    /// The titles. Like all lines of a table, it has no line break at its end.
+    /// Formats the header row. Like the other rows, it has no trailing newline.
     pub fn heading(&self) -> String {
         let titles = self.line(self.columns.iter().map(|column| column.title.clone()));
         if !self.is_markdown {
@@ -71,13 +71,13 @@ impl Table {
         format!("{titles}\n{rule}")
     }
 
-    /// A row. Columns without a cell stay empty.
+    /// Formats a row. If there are fewer cells than columns, the remaining columns stay empty.
     pub fn row(&self, label: &str, cells: impl IntoIterator<Item: Display>) -> String {
         let cells = cells.into_iter().map(|cell| cell.to_string());
         self.line([label.to_string()].into_iter().chain(cells))
     }
 
-    /// A row that has a text in place of its cells.
+    /// Formats a row that shows a message, such as an error, instead of cells.
     pub fn note(&self, label: &str, text: &str) -> String {
         let width = self.columns[0].width;
         shortened(&format!("  {label:width$} {text}"))
@@ -109,7 +109,7 @@ pub fn shortened(line: &str) -> String {
     line.chars().take(MAX_LINE - 3).collect::<String>() + "..."
 }
 
-/// A number with so many decimals, or a dash if it is missing.
+/// Formats a number with `decimals` decimal places, or returns a dash for `None`.
 pub fn number(value: impl Into<Option<f64>>, decimals: usize) -> String {
     let text = |value| format!("{value:.decimals$}");
     value.into().map_or("-".into(), text)
@@ -125,7 +125,7 @@ pub fn range(values: impl IntoIterator<Item = f64>, decimals: usize) -> String {
     }
 }
 
-/// A ratio.
+/// Formats a ratio with two decimal places.
 pub fn ratio(ratio: impl Into<Option<f64>>) -> String {
     number(ratio, 2)
 }
@@ -140,7 +140,7 @@ pub fn millis(nanos: impl Into<Option<f64>>) -> String {
     number(nanos.into().map(|nanos| nanos / 1e6), 1)
 }
 
-/// Whether a setting is on.
+/// Formats a boolean setting as "yes" or "no".
 pub fn yes_or_no(is_on: bool) -> String {
     if is_on { "yes" } else { "no" }.into()
 }
