@@ -20,17 +20,18 @@ use crate::support::table::Table;
 /// The seed of the figure in the manual.
 pub const SEED: u64 = 16;
 
-/// The simulated crashes for each range of timeouts.
+/// The number of leader crashes to simulate for each election timeout range.
 pub const CRASHES: usize = 1000;
 
 /// A range of election timeouts in milliseconds, and the paper's measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Range {
-    /// The shortest.
+    /// The minimum election timeout.
     pub min: u64,
-    /// The longest.
+    /// The maximum election timeout.
     pub max: u64,
-    /// Median, mean, 90 %, 99 % and maximum in the paper, in milliseconds. `None` if unknown.
+    /// The time without a leader according to the Raft paper, in milliseconds: median, mean, p90,
+    /// p99 and maximum. `None` if unknown.
     pub paper: Option<[u64; 5]>,
 }
 
@@ -39,15 +40,16 @@ const fn range(min: u64, max: u64, paper: Option<[u64; 5]>) -> Range {
 }
 
 impl Range {
-    /// Whether its elections take very many terms. A tenth of the crashes is then enough, and only
-    /// the table shows them: their curve would squeeze all others into a corner.
+    /// Whether the timeout range is so narrow that an election takes very many terms. Such a range
+    /// is simulated with a tenth as many crashes. It is also left out of the plot, where its long
+    /// outages would stretch the time axis.
     fn is_narrow(&self) -> bool {
         self.max - self.min == 1
     }
 }
 
-/// The upper part of the figure: the same shortest timeout. It also has the last range of the lower
-/// part.
+/// The timeout ranges of the upper diagram, which share one minimum and differ in their randomness.
+/// That diagram also shows 150-300 ms, which is listed in `SCALE`.
 const RANDOMNESS: [Range; 4] = [
     range(150, 151, None),
     range(150, 155, Some([287, 345, 609, 1242, 2143])),
@@ -55,7 +57,7 @@ const RANDOMNESS: [Range; 4] = [
     range(150, 200, Some([146, 156, 194, 352, 513])),
 ];
 
-/// The lower part: the longest timeout is twice the shortest.
+/// The timeout ranges of the lower diagram. In each range, the maximum is twice the minimum.
 const SCALE: [Range; 5] = [
     range(12, 24, Some([30, 35, 53, 87, 152])),
     range(25, 50, Some([43, 48, 74, 119, 276])),
@@ -64,20 +66,22 @@ const SCALE: [Range; 5] = [
     range(150, 300, Some([171, 181, 244, 415, 603])),
 ];
 
-/// The simulated servers.
+/// The protocol settings and disk speed of the simulated servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Servers {
-    /// As the paper describes them: random timeouts, no pre-vote, and a broadcast takes 15 ms.
+    /// The Raft paper's setup: random timeouts, no pre-vote, and a broadcast time (one round of
+    /// voting) of 15 ms.
     Described,
-    /// The same with faster disks: a broadcast takes 9 ms.
+    /// Like `Described`, but with faster disks, which cut the broadcast time to 9 ms.
     Faster,
-    /// As the paper describes them, but with the defaults of Biglock: pre-vote, and
-    /// succession in order.
+    /// The paper's broadcast time of 15 ms, but with Biglock's default settings, such as pre-vote
+    /// and ordered succession (followers campaign in order of node ID).
     Biglock,
 }
 
-/// The time of a message, and of the durable write with which a candidate votes for itself. The
-/// rest of a broadcast is the durable write of the voters.
+/// `MESSAGE` is the one-way network delay, and `OWN_VOTE` is the time that a candidate takes to
+/// persist its own vote. The voters take the rest of a voting round to persist their votes:
+/// `broadcast time - OWN_VOTE - 2 × MESSAGE`.
 const MESSAGE: Duration = Duration::from_millis(1);
 const OWN_VOTE: Duration = Duration::from_millis(2);
 
@@ -107,10 +111,10 @@ impl Servers {
     }
 }
 
-/// The simulated crashes of one range.
+/// The simulation results for one timeout range and one kind of server.
 #[derive(Clone, Debug)]
 pub struct Simulated {
-    /// The range.
+    /// The election timeout range.
     pub range: Range,
     /// The servers.
     pub servers: Servers,
@@ -120,7 +124,7 @@ pub struct Simulated {
     pub split: usize,
 }
 
-/// Crashes the leaders of many clusters.
+/// Simulates `crashes` leader crashes, each in a new cluster.
 ///
 /// # Panics
 /// If a cluster elects no leader within ten minutes.
@@ -181,7 +185,7 @@ impl Figure {
         })
     }
 
-    /// The cumulative distributions as SVG, with the paper's figures as circles.
+    /// Plots the cumulative distributions as SVG. Circles mark the results from the Raft paper.
     pub fn plot(&self) -> String {
         let line = |[described, faster, _]: &[Simulated; 3]| Line {
             name: format!("{}-{} ms", described.range.min, described.range.max),
@@ -238,7 +242,7 @@ impl Figure {
         let mut lines = vec![table.heading()];
         for simulated in self.lower.iter().chain(self.upper.iter().rev()) {
             let Range { min, max, paper } = simulated[0].range;
-            // Only the first row of a range names it.
+            // Each timeout range has several rows. `mem::take` puts the label on only the first.
             let mut name = format!("{min}-{max}");
             if let Some(paper) = paper {
                 let cells = iter::once("paper".into()).chain(paper.map(|time| time.to_string()));
@@ -254,7 +258,8 @@ impl Figure {
 }
 
 impl Simulated {
-    /// Median, mean, 90 %, 99 % and maximum in milliseconds, and the number of split votes.
+    /// The table cells: the median, mean, p90, p99 and maximum time without a leader in
+    /// milliseconds, then the number of crashes that led to a split vote.
     fn cells(&self) -> [String; 6] {
         let at = |part| quantile(&self.times, part);
         let text = |nanos: Option<f64>| format!("{:.0}", nanos.unwrap_or_default() / 1e6);

@@ -19,12 +19,12 @@ use crate::failover::scenario::{Samples, Scenario, Workload};
 use crate::support::disk::memory_note;
 use crate::support::load::occupy_processors;
 
-/// Measures a situation, and writes the plot and the JSON. Returns the text for the user. Data
-/// directories are under `scratch`, and `progress` gets a line for each step.
+/// Runs the `situation` benchmark, writes its plot and JSON file, and returns the report to print.
+/// The nodes keep their data under `scratch`. Progress messages are written to `progress`.
 ///
 /// # Errors
-/// If a value is impossible, the cluster does not work with these values, or a file cannot be
-/// written.
+/// If an argument is invalid, the cluster does not work under the given conditions, or a file
+/// cannot be written.
 pub fn run(
     arguments: &Arguments,
     scratch: &Path,
@@ -87,7 +87,8 @@ fn measure(
         ));
     }
     let mut samples = rounds.samples().clone();
-    // The writes between the failures are those of another workload.
+    // If the user chose a workload, report only that workload's write statistics. The writes
+    // between the failovers came from `Workload::LIGHT`, and would distort them.
     if let Some(before) = of_workload {
         (samples.writes, samples.failed_writes) = (before.writes, before.failed_writes);
         samples.omitted_writes = before.omitted_writes;

@@ -16,7 +16,7 @@ use crate::support::nodes::Store;
 use crate::support::processes::check_signals;
 use crate::support::results::save_if_measured;
 
-/// The number of failovers, unless `--sample-size` sets another.
+/// The default number of failovers per benchmark. `--sample-size` overrides it.
 const ROUNDS: usize = 30;
 
 /// A row of the table of outages.
@@ -28,7 +28,7 @@ pub struct OutageRow {
     pub nodes: usize,
 }
 
-/// The table of outages.
+/// The rows of the table of client outages.
 pub const OUTAGES: [OutageRow; 5] = [
     OutageRow::new(Failure::Killed, 3),
     OutageRow::new(Failure::Silent, 3),
@@ -47,7 +47,8 @@ impl OutageRow {
         Scenario::new(self.failure, self.nodes)
     }
 
-    /// The same for this program of etcd. `None` for a removal: the member could not return.
+    /// This row's scenario for the etcd binary at `program`. Returns `None` for `Failure::Removed`,
+    /// because a removed etcd member cannot rejoin for the next failover.
     pub fn etcd(&self, program: &Path) -> Option<Scenario> {
         (self.failure != Failure::Removed).then(|| Scenario {
             system: System::Etcd(program.into()),
@@ -56,7 +57,7 @@ impl OutageRow {
     }
 }
 
-/// The name of the benchmark that measures the outage in a scenario of [`OUTAGES`].
+/// The full criterion name of the outage benchmark for `scenario`, which comes from [`OUTAGES`].
 pub(crate) fn outage_name(scenario: &Scenario) -> String {
     format!("outage/{}", outage_function(scenario))
 }
@@ -67,7 +68,8 @@ fn outage_function(scenario: &Scenario) -> String {
     format!("{system}, {}, {} nodes", scenario.failure, scenario.nodes)
 }
 
-/// Measures the outages of a client. Biglock and etcd, if it is installed, take turns.
+/// Measures client outages during failover. Each scenario runs with Biglock and then, if it is
+/// installed, with etcd.
 pub(crate) fn outages(scratch: &Path) {
     let program = etcd::find();
     let both = |row: &OutageRow| {
@@ -79,7 +81,7 @@ pub(crate) fn outages(scratch: &Path) {
     run("outage", named, |round| round.outage, scratch);
 }
 
-/// Measures the elections after a leader falls silent, with several settings.
+/// Measures the time to replace a leader that is suspended by SIGSTOP, in several configurations.
 pub(crate) fn silent_leaders(scratch: &Path) {
     let (usual, short) = (Timeouts::new(150, 300, 15), Timeouts::new(12, 24, 2));
     let settings = [
@@ -108,7 +110,7 @@ pub(crate) fn silent_leaders(scratch: &Path) {
     run("failover", named, election, scratch);
 }
 
-/// Measures the elections after a leader is killed, with and without checks of its process.
+/// Measures the time to replace a killed leader, with and without the failure detector.
 pub(crate) fn killed_leaders(scratch: &Path) {
     let named = [(30, false), (30, true), (10, true)].map(|(heartbeat, check_processes)| {
         let scenario = Scenario {
@@ -126,7 +128,8 @@ fn election(round: Round) -> Duration {
     round.election.expect("Biglock reports its elections")
 }
 
-/// Runs the benchmarks of a target that the arguments select, and saves their samples.
+/// Runs a criterion benchmark for each scenario that the command line selects, and saves the
+/// samples under the name `target`. `time` picks which duration of a failover criterion sees.
 fn run(
     target: &str,
     scenarios: impl IntoIterator<Item = (String, Scenario)>,
@@ -143,7 +146,7 @@ fn run(
     let mut criterion = filter::configure(defaults, target);
     let mut group = criterion.benchmark_group(target);
     group.sampling_mode(SamplingMode::Flat);
-    // Too short for more than one failover per sample.
+    // This tiny measurement time makes criterion run just one failover per sample.
     group.measurement_time(Duration::from_micros(1));
     let mut measured: Vec<Measured> = Vec::new();
     for (name, scenario) in scenarios {
@@ -163,7 +166,8 @@ fn run(
     save_if_measured(scratch, target, &measured);
 }
 
-/// criterion has no other way to fail. The table of `cargo bench` shows the message.
+/// Panics on an error, which is the only way to fail a criterion benchmark. The overview table of
+/// `cargo bench` shows the panic message in the benchmark's row.
 fn or_panic<T>(result: Result<T, String>) -> T {
     result.unwrap_or_else(|why| panic!("{why}"))
 }

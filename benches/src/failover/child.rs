@@ -20,11 +20,11 @@ use crate::support::nodes::{Store, store};
 use crate::support::processes::{self, report, spawn};
 use crate::support::stopwatch::{now, pause};
 
-/// What a node starts with.
+/// The configuration that the benchmark passes to a node's process.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Description {
     pub(super) scenario: Scenario,
-    /// Counts from 0.
+    /// The node's zero-based index.
     pub(super) node: usize,
     pub(super) cluster: u64,
     pub(super) listen: SocketAddr,
@@ -32,8 +32,10 @@ pub(super) struct Description {
     pub(super) folder: PathBuf,
 }
 
-/// If this process is to be a node, runs it until SIGTERM or the end of its parent. Returns whether
-/// it was one. Each program that measures failovers calls this first.
+/// If this process was started as a child node, runs the node until SIGTERM arrives or the parent
+/// exits, and returns true. Otherwise returns false at once.
+///
+/// A failover benchmark starts its nodes by re-executing itself, so it must call this first.
 ///
 /// # Panics
 /// If the node does not start.
@@ -92,7 +94,8 @@ fn report_leaders(node: &Node) {
     }
 }
 
-/// Reports each vote, and lets each write take at least `sync`.
+/// Wraps `storage` so that each write takes at least `sync`, and each persisted change of term or
+/// vote is reported to the parent process.
 fn reporting(storage: Box<dyn Storage>, sync: Duration) -> HookedStorage {
     let is_instant = storage.is_instant() && sync.is_zero();
     let storage = HookedStorage::new(storage).instant(is_instant);

@@ -12,19 +12,22 @@ pub(super) trait Cluster {
     /// Creates a client that writes values of this length.
     fn client(&self, bytes: usize) -> Result<Write, String>;
 
-    /// The leader that all nodes follow, if there is one. After a failure it is a successor, and
-    /// the failed node does not count. Waits at most one heartbeat interval.
+    /// Returns the leader that all nodes agree on, if any. May wait up to one heartbeat interval.
+    ///
+    /// If `failed` is given, that node's view is ignored, and the leader must be a different node
+    /// in a later term.
     fn leader(&mut self, failed: Option<Leader>) -> Result<Option<Leader>, String>;
 
-    /// The election after a failure, if the nodes report it.
+    /// Returns the election that replaced the `failed` leader, if the nodes have reported it. etcd
+    /// nodes never report elections.
     fn election(&self, failed: Leader) -> Option<Election>;
 
     /// The process of a node.
     fn process(&mut self, node: usize) -> &mut Process;
 
-    /// Ends the process of a node, and starts another with the same data.
+    /// Stops a node's process, and starts a new process on the same data directory.
     fn restart(&mut self, node: usize) -> Result<(), String>;
 
-    /// Removes a node from the members, or adds it again.
+    /// Removes a node from the cluster by a membership change, or adds it back if `is_member`.
     fn set_member(&mut self, node: usize, is_member: bool) -> Result<(), String>;
 }

@@ -28,7 +28,7 @@ use crate::support::stopwatch::{now, pause};
 const RETRY: Duration = Duration::from_millis(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The key `key` and the value `value`, in Base64.
+/// The body of a put request that sets "key" to "value". etcd expects both strings in Base64.
 const PUT: &str = r#"{"key": "a2V5", "value": "dmFsdWU="}"#;
 
 /// The `etcd` binary, if it is in the `PATH`.
@@ -38,7 +38,8 @@ pub fn find() -> Option<PathBuf> {
     programs.find(|program| program.is_file())
 }
 
-/// Runs one of `peers`, counted from 0, with etcd's defaults. Clients reach it at `server`.
+/// Builds the command that starts an etcd node with default settings. The node listens for other
+/// nodes at `peers[node]`, and for clients at `server`.
 pub fn node_command(
     program: &Path,
     node: usize,
@@ -51,7 +52,7 @@ pub fn node_command(
     let peers: Vec<String> = peers.map(|(n, at)| format!("{n}=http://{at}")).collect();
     let mut command = Command::new(program);
     command
-        // Variables would configure etcd, too.
+        // etcd also reads settings from environment variables, so do not let it inherit any.
         .env_clear()
         .arg(format!("--name={node}"))
         .arg(format!("--initial-cluster={}", peers.join(",")))
@@ -67,7 +68,8 @@ pub fn node_command(
 pub(super) struct Etcd {
     program: PathBuf,
     scenario: Scenario,
-    /// The addresses of the nodes for each other, and for clients.
+    /// Each node listens for other nodes at its address in `peers`, and for clients at its address
+    /// in `servers`.
     peers: Vec<SocketAddr>,
     servers: Vec<SocketAddr>,
     processes: Vec<Process>,
@@ -80,8 +82,8 @@ pub(super) struct Etcd {
 }
 
 impl Etcd {
-    /// Starts the nodes, with their files in `folder`. etcd's longest election timeout is always
-    /// twice the shortest.
+    /// Starts the nodes, with their files in `folder`. The scenario's maximum election timeout is
+    /// ignored, because etcd always uses twice the minimum.
     pub(super) fn start(
         program: &Path,
         scenario: &Scenario,
@@ -117,7 +119,8 @@ impl Etcd {
         command
             .arg(format!("--election-timeout={}", timeouts.min))
             .arg(format!("--heartbeat-interval={}", timeouts.heartbeat))
-            // Otherwise a node that restarts campaigns early, and may depose the leader.
+            // By default, etcd shortens its first election timeout after a start. Turn that off, so
+            // that a restarted node does not depose the leader.
             .arg("--initial-election-tick-advance=false")
             .stdout(Stdio::null())
             .stderr(log);
@@ -128,7 +131,8 @@ impl Etcd {
         node_folder(self.folder.path(), node).with_extension("log")
     }
 
-    /// The leader on which these nodes agree.
+    /// Queries the status of every node except the `failed` leader, and returns the leader that
+    /// they all agree on, if any.
     fn ask(&self, failed: Option<Leader>) -> Option<Leader> {
         let mut statuses = Vec::new();
         for node in survivors(self.scenario.nodes, failed) {
@@ -192,7 +196,8 @@ impl Cluster for Etcd {
                 return Err(format!("etcd has ended: {status}: {last}"));
             }
         }
-        // The questions must not slow a transfer of the leadership down.
+        // During a failover, pause before each poll, so that the status requests do not slow down a
+        // leadership transfer.
         if failed.is_some() {
             pause(self.scenario.heartbeat());
         }

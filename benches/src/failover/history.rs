@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::support::stopwatch::Moment;
 
-/// The lines of `biglock node --events` that matter here. They contain ids, which count from 1.
+/// The events printed by `biglock node --events` that the benchmark uses. They refer to nodes by
+/// node ID, which is the node's index plus 1.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
@@ -21,7 +22,8 @@ pub enum Event {
     },
     /// The term or the known leader changed.
     Leadership {
-        /// The number of the change in this process. Lines may be in another order.
+        /// The sequence number of this change within the node's process. It is needed because
+        /// events may be printed out of order.
         change: u64,
         /// The term.
         term: u64,
@@ -35,12 +37,13 @@ pub enum Event {
 pub struct Leader {
     /// The term.
     pub term: u64,
-    /// The node.
+    /// The leader's zero-based node index.
     pub node: usize,
 }
 
 impl Leader {
-    /// The leader on which these views agree. After a failure, it must be a successor.
+    /// Returns the leader if all nodes' `views` name the same one. If `failed` is given, the leader
+    /// must also be a different node in a later term.
     pub(super) fn agreed(
         mut views: impl Iterator<Item = Option<Leader>>,
         failed: Option<Leader>,
@@ -59,16 +62,17 @@ pub(super) fn survivors(nodes: usize, failed: Option<Leader>) -> impl Iterator<I
 /// How a failed leader was replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Election {
-    /// When a majority of the nodes, counting only survivors, first knew a successor.
+    /// The time at which a majority of the cluster first knew the new leader. The failed node does
+    /// not count towards that majority.
     pub known: Moment,
-    /// The terms without a leader in which several candidates competed.
+    /// The number of split votes: terms that had several candidates but no winner.
     pub split_votes: usize,
 }
 
-/// What the nodes have reported.
+/// The candidates and leaders that the nodes have reported so far.
 #[derive(Debug)]
 pub struct History {
-    /// The number of the latest change of each node, and the leader that it knew then.
+    /// For each node, the sequence number and the leader from its newest `Event::Leadership`.
     latest: Vec<(u64, Option<Leader>)>,
     terms: BTreeMap<u64, TermHistory>,
 }
@@ -81,7 +85,7 @@ struct TermHistory {
 }
 
 impl History {
-    /// For this many nodes.
+    /// Creates an empty history for a cluster of the given size.
     pub fn new(nodes: usize) -> History {
         History {
             latest: vec![(0, None); nodes],
@@ -116,18 +120,20 @@ impl History {
         }
     }
 
-    /// Forgets the leader of a node whose process has ended.
+    /// Forgets which leader `node` was following. Call this when the node's process restarts.
     pub fn restart(&mut self, node: usize) {
         self.latest[node] = (0, None);
     }
 
-    /// The leader that all nodes follow. After a failure: the successor that all survivors follow.
+    /// The leader that all nodes follow, if they agree. If `failed` is given, that node's view is
+    /// ignored, and only a new leader is returned.
     pub fn leader(&self, failed: Option<Leader>) -> Option<Leader> {
         let views = survivors(self.latest.len(), failed).map(|node| self.latest[node].1);
         Leader::agreed(views, failed)
     }
 
-    /// The election after a failure. `None` as long as no majority knows a successor.
+    /// The election that replaced the `failed` leader, or `None` if a majority does not yet know a
+    /// new leader.
     pub fn election(&self, failed: Leader) -> Option<Election> {
         let (nodes, mut split_votes) = (self.latest.len(), 0);
         for (_, term) in self.terms.range(failed.term + 1..) {

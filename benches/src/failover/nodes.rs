@@ -21,12 +21,12 @@ use crate::support::nodes::node_folder;
 use crate::support::processes::{self, child_command};
 use crate::support::stopwatch::{Moment, now, pause};
 
-/// An event of a node, and when it arrived.
+/// A node's index, an event that the node printed, and the time at which the event was read.
 type Report = (usize, Event, Moment);
 
 pub(super) struct Nodes {
     scenario: Scenario,
-    /// Distinguishes this cluster from those of other benchmarks.
+    /// A random cluster ID, which distinguishes this cluster from those of other benchmarks.
     cluster: u64,
     routes: Vec<Route>,
     processes: Vec<Process>,
@@ -85,7 +85,8 @@ impl Nodes {
         let sender = self.sender.clone();
         let port = self.relay.as_ref().map(|relay| relay.open(node));
         processes::start(command, move |event| {
-            // This closure is dropped when the process ends, which closes its public port.
+            // Capture `port` to tie it to the node's process. When the process exits, this closure
+            // is dropped, and the relay closes the node's public port.
             let _ = &port;
             let _ = sender.send((node, event, now()));
         })
@@ -106,7 +107,8 @@ impl Nodes {
         }
     }
 
-    /// Repeats a change until it is made: a leader refuses it while a node catches up.
+    /// Retries a membership change until it succeeds or the wait limit expires. Retries are needed
+    /// because the leader refuses the change while a node is still catching up.
     fn change(&self, change: &Change) -> Result<(), String> {
         let mut client = Client::connect(self.client_config()).map_err(|why| why.to_string())?;
         let begin = now();
@@ -172,7 +174,7 @@ fn id(node: usize) -> NodeId {
     NodeId(node as u64 + 1)
 }
 
-/// Runs a node with the program `biglock`.
+/// Builds the command that runs a node with the `biglock` binary at `program`.
 fn program_command(program: &Path, description: &Description) -> Command {
     let peers = address_list(description.peers.iter().map(|(id, at)| (id.0, at)));
     let (NodeId(id), listen) = (id(description.node), description.listen);

@@ -22,39 +22,43 @@ use crate::support::processes::spawn;
 use crate::support::results::nanos;
 use crate::support::stopwatch::{Moment, now};
 
-/// The proxy of a client is closed if it is idle for this time and a few round trips.
+/// A client's proxy socket is closed once the client has sent nothing for this long plus four round
+/// trips.
 const IDLE: Duration = Duration::from_secs(2);
 
-/// What an Ethernet frame carries over UDP. The relay drops longer datagrams, so nodes and clients
-/// use the same ones as between machines, and not the long ones of loopback.
+/// The largest UDP payload that fits into an Ethernet frame. The relay drops larger datagrams, so
+/// that nodes and clients use the datagram size of a real network instead of loopback's much larger
+/// size.
 const MAX_DATAGRAM: usize = 1472;
 
-/// That of a node, so that a proxy loses no burst that its node would receive.
+/// The receive buffer size of a proxy socket. It equals that of a node's own socket, so that the
+/// proxy does not drop a burst that the node could have received.
 const RECEIVE_BUFFER: usize = 4 << 20;
 
 /// The addresses of a node.
 #[derive(Clone, Copy, Debug)]
 pub struct Route {
-    /// Where its process listens.
+    /// The address on which the node's process listens.
     pub listen: SocketAddr,
-    /// Where the others send to.
+    /// The address to which other nodes and clients send. With a relay, this is the node's proxy.
     pub public: SocketAddr,
 }
 
-/// The handle of the relay's thread, which ends when this and all ports are dropped.
+/// A handle to the relay's thread. The thread exits once this handle and every `Port` are dropped.
 pub struct Relay {
-    /// An order has two bytes: the node, and whether its port is open. The reply has one.
+    /// The control connection to the relay's thread. A command is two bytes: a node's index, then 1
+    /// to open or 0 to close that node's port. The thread acknowledges with one byte.
     orders: Arc<TcpStream>,
 }
 
-/// The public port of a node, which is open until this is dropped.
+/// A guard that keeps a node's public port (its proxy socket) open until the guard is dropped.
 pub struct Port {
     orders: Arc<TcpStream>,
     node: u8,
 }
 
 impl Relay {
-    /// Starts the thread. All ports are closed.
+    /// Starts the relay's thread. Each node's public port stays closed until `open` is called.
     ///
     /// # Panics
     /// If the system provides no socket or thread.
@@ -76,7 +80,7 @@ impl Relay {
         }
     }
 
-    /// Opens the public port of a node, which counts from 0.
+    /// Opens the public port of the node with the given zero-based index.
     ///
     /// # Panics
     /// If another process has taken the port.
@@ -93,7 +97,8 @@ impl Drop for Port {
     }
 }
 
-/// Both ends of a connection. Unlike a channel, it can be polled together with the proxies.
+/// Returns both ends of a loopback TCP connection, for sending commands to the relay's thread.
+/// Unlike a channel, a socket can be polled together with the relay's UDP sockets.
 fn connected_pair() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let near = TcpStream::connect(listener.local_addr()?)?;
@@ -111,7 +116,8 @@ struct Proxy {
 }
 
 struct Datagram {
-    /// The proxy of a node that has ended stays open until its datagrams have arrived.
+    /// The sender's proxy socket. If the sender exits, this reference keeps the socket open until
+    /// the datagram has been forwarded.
     from: Rc<UdpSocket>,
     to: SocketAddr,
     bytes: Vec<u8>,
@@ -120,16 +126,17 @@ struct Datagram {
 struct Proxies {
     network: Network,
     routes: Vec<Route>,
-    /// By the address of the node or client.
+    /// The proxy socket of each node and client, keyed by that node's or client's real address.
     proxies: BTreeMap<SocketAddr, Proxy>,
-    /// By arrival and number.
+    /// The delayed datagrams, keyed by delivery time and a sequence number that breaks ties.
     in_transit: BTreeMap<(Moment, u64), Datagram>,
     count: u64,
     buffer: Vec<u8>,
 }
 
 impl Proxies {
-    /// Waits for datagrams, an arrival or an order. Returns false after the last order.
+    /// Runs one iteration of the relay's event loop: receives new datagrams, forwards those that
+    /// are due, and handles a command from `orders`. Returns false once `orders` has been closed.
     fn step(&mut self, mut orders: &TcpStream) -> bool {
         let next = self.in_transit.keys().next();
         let wait = next.and_then(|(at, _)| Timespec::try_from(at.since(now())).ok());
@@ -138,7 +145,7 @@ impl Proxies {
             .map(|socket| PollFd::new(socket, PollFlags::IN))
             .collect();
         polled.push(PollFd::new(orders, PollFlags::IN));
-        // After an interruption nothing is ready.
+        // If a signal interrupts the poll, no socket is marked ready, so the error can be ignored.
         let _ = poll(&mut polled, wait.as_ref());
         let is_ready = |polled: &PollFd<'_>| !polled.revents().is_empty();
         let has_order = polled.last().is_some_and(is_ready);
@@ -179,7 +186,8 @@ impl Proxies {
         }
     }
 
-    /// Takes the datagrams that have arrived at the proxy of `to`.
+    /// Reads all datagrams waiting at the proxy of `to`, and either drops each one or schedules its
+    /// delayed delivery.
     fn receive(&mut self, to: SocketAddr) {
         let socket = self.proxies[&to].socket.clone();
         while let Ok((length, source)) = socket.recv_from(&mut self.buffer) {
@@ -197,7 +205,8 @@ impl Proxies {
         }
     }
 
-    /// A client gets its proxy with its first datagram.
+    /// Returns the proxy socket of the sender `source`, creating it if the sender is a new client.
+    /// Returns `None` for a node whose port is closed.
     fn proxy_of(&mut self, source: SocketAddr) -> Option<Rc<UdpSocket>> {
         if !is_node(&self.routes, source) && !self.proxies.contains_key(&source) {
             let proxy = Proxy::bind((Ipv4Addr::LOCALHOST, 0).into())?;

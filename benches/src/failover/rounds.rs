@@ -19,21 +19,25 @@ use crate::support::reservoir;
 use crate::support::results::{add, nanos};
 use crate::support::stopwatch::{Moment, now, pause};
 
-/// Before a failure, the cluster is complete for so many heartbeat intervals and so many writes:
-/// the node that has returned catches up.
+/// How long the whole cluster must run before the next leader failure, as
+/// `(heartbeat intervals, acknowledged writes)`. This lets the previously failed node catch up.
 const BEFORE: (u32, usize) = (4, 5);
 
-/// A gap counts until so many heartbeat intervals and writes after all survivors knew the next
-/// leader. The client may still use the old one.
+/// How long to keep looking for gaps between writes after all surviving nodes know the new leader,
+/// as `(heartbeat intervals, acknowledged writes)`. The outage may not be over at that point,
+/// because the client may still be sending to the old leader.
 const AFTER: (u32, usize) = (1, 3);
 
-/// How often in a row the leader may change before the benchmark lets it fail.
+/// How many times to wait for a stable leader before giving up with an error. An attempt fails if
+/// the leader changes before the benchmark has injected a failure.
 const MAX_ATTEMPTS: usize = 20;
 
-/// New clients write for so many round trips before their writes count: windows must grow.
+/// The warm-up time of new clients, in round trips. Their writes are not recorded during this time,
+/// because the congestion windows are still growing.
 const WARM_UP: u32 = 20;
 
-/// The end of each error that other timeouts may prevent.
+/// The advice that ends every error message that longer timeouts might prevent. The `situation`
+/// benchmark recognises such errors by this suffix.
 pub(crate) const REMEDY: &str = "raise the election timeouts, or lower the loss or the load";
 
 /// One failover.
@@ -48,13 +52,15 @@ pub struct Round {
 /// A running cluster with a client that writes.
 pub struct Rounds {
     scenario: Scenario,
-    /// They are dropped first, while the cluster still replies.
+    /// Declared before `cluster`, so that the clients are dropped while the cluster can still
+    /// answer their pending writes.
     writers: Writers,
     cluster: Box<dyn Cluster>,
-    /// The latest term with a leader, and the latest acknowledged write.
+    /// `term` is the latest term in which a leader was seen. `written` is the time of the latest
+    /// acknowledged write.
     term: u64,
     written: Moment,
-    /// The time until which `samples.healthy` is counted.
+    /// The start of the failure-free time that has not yet been added to `samples.healthy`.
     counted: Moment,
     pauses: Pauses,
     samples: Samples,
@@ -64,8 +70,8 @@ impl Rounds {
     /// Starts the cluster, with its files in a new directory under `scratch`.
     ///
     /// # Errors
-    /// If the system is no Unix, a node does not start, or the cluster elects no leader or
-    /// acknowledges no write.
+    /// If the platform is not Unix, a node does not start, or the cluster fails to elect a leader
+    /// or to acknowledge a write.
     pub fn start(scenario: &Scenario, scratch: &Path) -> Result<Rounds, String> {
         check_signals()?;
         end_children_on_signal();
@@ -85,7 +91,7 @@ impl Rounds {
             pauses: Pauses::watch(),
             samples: Samples::default(),
         };
-        // The first write also opens a session.
+        // Start measuring after the first write, which also has to open the client's session.
         rounds.counted = rounds.next_write()?.0.at;
         Ok(rounds)
     }
@@ -118,7 +124,8 @@ impl Rounds {
         Ok(())
     }
 
-    /// Leaves the cluster alone for this time, and counts its needless elections.
+    /// Lets the cluster run for `time` without injecting a failure. Records write latencies, and
+    /// counts any election during that time as needless.
     ///
     /// # Errors
     /// If the cluster elects no leader or acknowledges no write.
@@ -177,7 +184,8 @@ impl Rounds {
             let leader = self.healthy_leader()?;
             pause(heartbeat * BEFORE.0);
             let write = self.record_writes(BEFORE.1)?;
-            // The failure must also be independent of the client's writes.
+            // Pause for a random time, so that the failure is synchronised with neither the
+            // heartbeats nor the client's writes.
             pause(heartbeat.max(write).mul_f64(fastrand::f64()));
             if self.healthy_leader()? == leader {
                 return Ok(leader);
@@ -186,7 +194,9 @@ impl Rounds {
         Err(format!("the leader changes all the time: {REMEDY}"))
     }
 
-    /// The current leader. No failure was the cause of the terms since the last call.
+    /// Waits until all nodes agree on a leader, and returns that leader. Call this only between
+    /// failovers: it counts every term after `self.term` as a needless election, and the elapsed
+    /// time as failure-free.
     fn healthy_leader(&mut self) -> Result<Leader, String> {
         let leader = await_leader(&mut *self.cluster, &self.scenario, None)?;
         let at = now();
@@ -197,8 +207,9 @@ impl Rounds {
         Ok(leader)
     }
 
-    /// Records the writes of a healthy cluster: those until now, and so many more. Returns the
-    /// latency of the last write.
+    /// Records the latencies of the writes that have already been acknowledged, then waits for and
+    /// records `more` further writes. Returns the latency of the last write. Call this only between
+    /// failovers.
     fn record_writes(&mut self, mut more: usize) -> Result<Duration, String> {
         let (begin, mut latency) = (now(), Duration::ZERO);
         while more > 0 {
@@ -216,7 +227,8 @@ impl Rounds {
         Ok(latency)
     }
 
-    /// The longest time between two writes, of which the second was acknowledged after the failure.
+    /// Measures the client's outage: the longest gap between consecutive acknowledged writes. Gaps
+    /// that ended before the leader failed, at time `failed`, are ignored.
     fn longest_gap(&mut self, failed: Moment) -> Result<Duration, String> {
         let (replaced, least) = (now(), self.scenario.heartbeat() * AFTER.0);
         let (mut longest, mut writes) = (Duration::ZERO, 0);

@@ -38,7 +38,7 @@ impl fmt::Display for Failure {
 /// The implementation that the nodes run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum System {
-    /// The libraries that this benchmark links.
+    /// The Biglock libraries that are linked into this benchmark's executable.
     Linked,
     /// The `biglock` binary at this path, of any release.
     Program(PathBuf),
@@ -51,14 +51,14 @@ pub enum System {
 pub struct Network {
     /// The round-trip time (RTT). The one-way delay is half of it.
     pub round_trip: Duration,
-    /// A datagram takes up to this much longer, uniformly distributed.
+    /// The maximum extra delay of a datagram. The extra delay is uniformly distributed.
     pub jitter: Duration,
     /// The probability that a datagram is lost, 0 to 1.
     pub loss: f64,
 }
 
 impl Network {
-    /// The longest round trip without a loss.
+    /// The RTT with maximum jitter in both directions, assuming that no datagram is lost.
     pub fn longest_round_trip(&self) -> Duration {
         self.round_trip + 2 * self.jitter
     }
@@ -76,10 +76,10 @@ pub struct Timeouts {
 }
 
 impl Timeouts {
-    /// Those of [`Config::new`].
+    /// The default timeouts, as set by [`Config::new`].
     pub const DEFAULT: Timeouts = Timeouts::new(150, 300, 30);
 
-    /// In the order of the fields.
+    /// Creates timeouts from values in milliseconds.
     pub const fn new(min: u64, max: u64, heartbeat: u64) -> Timeouts {
         Timeouts {
             min,
@@ -88,7 +88,7 @@ impl Timeouts {
         }
     }
 
-    /// The flags of `biglock node`, which the benchmark `situation` also takes.
+    /// These timeouts as command-line flags, for `biglock node` or the `situation` benchmark.
     pub fn flags(&self) -> [String; 3] {
         [
             format!("--election-timeout-min-ms={}", self.min),
@@ -98,24 +98,24 @@ impl Timeouts {
     }
 }
 
-/// The clients of a cluster. Each awaits its reply before its next write.
+/// The write load on a cluster. Each client waits for a reply before sending its next write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Workload {
-    /// Their number.
+    /// The number of clients.
     pub writers: usize,
-    /// The length of each value.
+    /// The size of each written value, in bytes.
     pub bytes: usize,
 }
 
 impl Workload {
-    /// The client whose outages are measured.
+    /// The workload used while measuring outages: one client that writes tiny values.
     pub const LIGHT: Workload = Workload {
         writers: 1,
         bytes: 5,
     };
 }
 
-/// A cluster of processes, and the failure of its leader.
+/// The setup of a failover benchmark: the cluster's configuration, and how its leader fails.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Scenario {
     /// The implementation that the nodes run.
@@ -124,16 +124,18 @@ pub struct Scenario {
     pub nodes: usize,
     /// What happens to the leader.
     pub failure: Failure,
-    /// The timers.
+    /// The election timeouts and the heartbeat interval.
     pub timeouts: Timeouts,
     /// [`Config::pre_vote`].
     pub pre_vote: bool,
-    /// [`Config::ordered_succession`]. The saved samples of earlier releases lack it.
+    /// [`Config::ordered_succession`]. Defaults to true when loading results saved by earlier
+    /// releases, which lack this field.
     #[serde(default = "is_ordered_by_default")]
     pub ordered_succession: bool,
     /// [`UdpConfig::check_processes`](biglock_udp::UdpConfig::check_processes).
     pub check_processes: bool,
-    /// The storage. A node in memory must not restart.
+    /// The kind of storage. Do not combine in-memory storage with a failure that restarts the node,
+    /// because the node would lose its log and its vote.
     pub store: Store,
     /// The minimum duration of a write with fsync.
     pub sync: Duration,
@@ -162,7 +164,7 @@ impl Scenario {
         }
     }
 
-    /// The configuration of a node. Nodes count from 0, and their ids from 1.
+    /// The configuration of the node with zero-based index `node`. Its node ID is `node + 1`.
     pub fn config(&self, node: usize) -> Config {
         let mut config = Config::new(node as u64 + 1, 1..=self.nodes as u64);
         config.election_timeout_min = Duration::from_millis(self.timeouts.min);
@@ -173,8 +175,8 @@ impl Scenario {
         config
     }
 
-    /// The same as flags of `biglock node`. It omits switches that are on, as they are by default,
-    /// because earlier releases lack some.
+    /// This scenario's Raft settings as flags for `biglock node`. Boolean flags are omitted when
+    /// they have their default value, true, because earlier releases do not know all of them.
     pub fn flags(&self) -> Vec<String> {
         let mut flags = self.timeouts.flags().to_vec();
         flags.extend((!self.pre_vote).then(|| "--pre-vote=false".into()));
@@ -186,7 +188,7 @@ impl Scenario {
         Duration::from_millis(self.timeouts.heartbeat)
     }
 
-    /// The time after which the wait for a leader or for a write fails.
+    /// How long to wait for a leader or a successful write before the benchmark gives up.
     pub(super) fn wait_limit(&self) -> Duration {
         let timeout = Duration::from_millis(self.timeouts.max);
         Duration::from_secs(15) + 20 * (timeout + self.network.longest_round_trip() + self.sync)
@@ -202,21 +204,21 @@ pub struct Samples {
     pub outages: Vec<u64>,
     /// For each failure, the time until a majority knew the next leader. Empty for etcd.
     pub elections: Vec<u64>,
-    /// The terms without a leader in which several candidates competed. 0 for etcd.
+    /// The number of terms that had several candidates but no winner. Always 0 for etcd.
     pub split_votes: usize,
-    /// The terms that began while the cluster was healthy.
+    /// The number of new terms that began without an injected failure.
     pub needless_elections: u64,
-    /// For how long the cluster was healthy.
+    /// The total time during which no failover was in progress.
     pub healthy: u64,
-    /// The latencies of writes while the cluster was healthy; in a long run, a random sample.
+    /// The latencies of writes between failovers. A long run keeps only a random subset.
     pub writes: Vec<u64>,
-    /// The writes that are not in that sample.
+    /// The count, sum and extremes of the write latencies that were not kept in `writes`.
     #[serde(default)]
     pub omitted_writes: Totals,
     /// The number of writes that failed while the cluster was healthy. They have no latency sample.
     #[serde(default)]
     pub failed_writes: usize,
-    /// The longest time by which the machine delayed a thread that only sleeps.
+    /// The longest scheduling pause, measured by how late an otherwise idle thread woke up.
     pub stall: u64,
 }
 

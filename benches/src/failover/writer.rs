@@ -10,7 +10,7 @@ use super::cluster::Write;
 use crate::support::processes::spawn;
 use crate::support::stopwatch::{Moment, now, pause};
 
-/// The pause between two writes. It leaves the processors to the nodes.
+/// A client's pause between writes, which leaves CPU time for the nodes.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// A write that the cluster has acknowledged.
@@ -18,12 +18,12 @@ const PAUSE: Duration = Duration::from_millis(1);
 pub(super) struct Acknowledged {
     pub(super) at: Moment,
     pub(super) took: Duration,
-    /// The number of its client.
+    /// The index of the client that sent the write.
     pub(super) writer: usize,
 }
 
 pub(super) struct Writers {
-    /// `None` for a write that failed.
+    /// Receives the outcome of every write by any client. `None` means that the write failed.
     pub(super) writes: Receiver<Option<Acknowledged>>,
     stops: Arc<AtomicBool>,
     threads: Vec<JoinHandle<()>>,

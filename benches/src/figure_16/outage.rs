@@ -14,44 +14,44 @@ use biglock::raft::{
 use biglock::{Message, NodeId, Time};
 use fastrand::Rng;
 
-/// The number of servers, with the leader that crashes: the one with the highest number.
+/// The number of servers, including the leader that crashes. That leader has the highest node ID.
 const SERVERS: u64 = 5;
 
 /// The term of the leader that crashes.
 const TERM: Term = Term(1);
 
-/// What is varied.
+/// The parameters of a simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Conditions {
     /// The minimum election timeout.
     pub min: Duration,
     /// The maximum election timeout.
     pub max: Duration,
-    /// Whether a node asks with a pre-vote before it becomes a candidate.
+    /// Whether a node runs a pre-vote before it becomes a candidate.
     pub pre_vote: bool,
-    /// Whether the followers campaign in order, instead of after random timeouts.
+    /// Whether the followers campaign in order of node ID, instead of after random timeouts.
     pub ordered_succession: bool,
-    /// Whether vote requests may leave while the candidate writes its own vote.
+    /// Whether a candidate sends its vote requests while it is still persisting its own vote.
     pub early_requests: bool,
-    /// The time of a message, from one server to another.
+    /// The one-way network delay between servers.
     pub message: Duration,
-    /// The time in which a candidate makes its own vote durable.
+    /// The time that a candidate takes to persist its own vote.
     pub own_write: Duration,
-    /// The time of every other durable write.
+    /// The duration of any disk write other than a candidate's own vote.
     pub write: Duration,
 }
 
 /// The time without a leader after a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
-    /// From the crash until all survivors have received a message of the next leader.
+    /// The time from the crash until all surviving servers have heard from the new leader.
     pub lasted: Duration,
-    /// The number of terms without a leader in which several candidates competed.
+    /// The number of terms that had several candidates but no winner.
     pub split_votes: usize,
 }
 
-/// Crashes a leader at a random moment of its heartbeat interval, which is half of the minimum
-/// election timeout. `None` if there is no other leader within `timeout`.
+/// Simulates a leader crash at a random point between two heartbeats. The heartbeat interval is
+/// half the minimum election timeout. Returns `None` if no new leader is elected within `timeout`.
 pub fn crash(conditions: Conditions, timeout: Duration, random: &mut Rng) -> Option<Outage> {
     let mut cluster = Survivors::start(conditions, random);
     let crashed = Time::ZERO + (conditions.min / 2).mul_f64(random.f64());
@@ -68,13 +68,14 @@ pub fn crash(conditions: Conditions, timeout: Duration, random: &mut Rng) -> Opt
     })
 }
 
-/// A follower of the crashed leader, and what its threads would hold between critical sections.
+/// A server that survives the leader's crash. Besides the Raft state machine, it holds the state
+/// that a real node keeps in its election and disk threads.
 struct Survivor {
     raft: Raft,
     ballot: Option<Ballot>,
-    /// The write in progress, and when it is durable.
+    /// The completion time and ID of the disk write in progress.
     writing: Option<(Time, WriteId)>,
-    /// When this server acts without a message.
+    /// The time at which this server's next timer fires or its disk write completes.
     due: Time,
 }
 
@@ -82,18 +83,20 @@ struct Survivors {
     conditions: Conditions,
     now: Time,
     servers: Vec<Survivor>,
-    /// The messages in transit, with their arrival.
+    /// The messages in transit, each with its arrival time.
     wire: Vec<(Time, Message)>,
     /// The number of candidates in each term.
     candidates: BTreeMap<Term, usize>,
 }
 
 impl Survivors {
-    /// The followers at the moment at which the leader sends its last heartbeat.
+    /// Creates the followers as they are at time zero, when the leader sends its last heartbeat.
     fn start(conditions: Conditions, random: &mut Rng) -> Survivors {
         let leader = NodeId(SERVERS);
         let mut lengths: Vec<u64> = (1..SERVERS).rev().collect();
-        // The first successor may have any of the logs. With random timeouts, ids do not matter.
+        // With ordered succession, the node IDs decide who campaigns first, so shuffle the log
+        // lengths to let that node have any of the logs. With random timeouts, the first candidate
+        // is already random.
         if conditions.ordered_succession {
             random.shuffle(&mut lengths);
         }
@@ -104,7 +107,8 @@ impl Survivors {
             settings.election_timeout_max = conditions.max;
             settings.heartbeat = conditions.min / 2;
             settings.pre_vote = conditions.pre_vote;
-            // Part of the same protection against disturbances, which the paper's servers lacked.
+            // Enable check-quorum together with pre-vote. Both belong to the protection against
+            // disruptive servers, which the Raft paper's implementation lacked.
             settings.check_quorum = conditions.pre_vote;
             let entry = |_| Entry {
                 term: TERM,
@@ -162,7 +166,7 @@ impl Survivors {
             .max(self.now)
     }
 
-    /// Handles everything that happens at this time.
+    /// Advances the time to `now`, and handles all messages, timers and disk writes that are due.
     fn run(&mut self, now: Time, random: &mut Rng) {
         self.now = now;
         let arrived: Vec<Message> = self
@@ -182,7 +186,8 @@ impl Survivors {
         }
     }
 
-    /// Runs one critical section of a server, then what follows from it.
+    /// Runs `section` on server `id`, like one critical section of a real node. Then counts the
+    /// server's votes, starts its pending disk write, and sends its outgoing messages.
     fn step(
         &mut self,
         id: u64,
@@ -243,7 +248,7 @@ impl Survivors {
 }
 
 impl Survivor {
-    /// When this server acts next, without a message.
+    /// The time at which this server's next timer fires or its disk write completes.
     fn next_event(&self) -> Time {
         let timer = match &self.ballot {
             Some(_) => self.raft.next_check(),
@@ -257,7 +262,8 @@ impl Survivor {
             .unwrap_or(Time::NEVER)
     }
 
-    /// Does what is due: reports a finished write, or starts a campaign.
+    /// Handles this server's due events: completes its disk write, checks its running campaign, and
+    /// starts a new campaign if the election timeout has expired.
     fn wake(&mut self, at: StepContext) {
         if let Some((_, write)) = self.writing.take_if(|(durable, _)| *durable <= at.now) {
             self.raft.written(write);
@@ -270,7 +276,8 @@ impl Survivor {
         }
     }
 
-    /// Acts on decided votes. A pre-vote and the election that follows are at most two steps.
+    /// Advances the campaign if the votes so far have decided it. The loop runs at most twice: once
+    /// for a pre-vote, and once for the real election that follows.
     fn count_votes(&mut self, at: &mut impl FnMut() -> StepContext) {
         while let Some(ballot) = self.ballot.take_if(|_| self.raft.standing().is_some()) {
             self.ballot = self.raft.count_votes(at(), ballot);

@@ -10,7 +10,7 @@ use crate::failover::scenario::{Failure, Network, Scenario, System, Timeouts, Wo
 /// The longest time that a flag accepts, in milliseconds.
 const MAX_MILLIS: f64 = 60_000.0;
 const MAX_BUSY: usize = 1024;
-/// Each writer needs a thread and two sockets.
+/// The number of writers is limited because each needs a thread and two sockets.
 const MAX_WRITERS: usize = 256;
 const MAX_BYTES: usize = 1 << 20;
 
@@ -84,10 +84,10 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// The scenario.
+    /// Validates the arguments, and builds the scenario that they describe.
     ///
     /// # Errors
-    /// The first value that is impossible, and the remedy.
+    /// Returns a message that names the first invalid argument and says how to fix it.
     pub fn scenario(&self) -> Result<Scenario, String> {
         let (nodes, loss) = (self.nodes, self.loss_percent);
         if !(3..=MAX_MEMBERS).contains(&nodes) {
@@ -127,7 +127,7 @@ impl Arguments {
         Ok(scenario)
     }
 
-    /// The clients before the first failure.
+    /// The write load to apply before the first leader failure.
     pub(super) fn workload(&self) -> Workload {
         let (writers, bytes) = (self.writers, self.bytes);
         Workload { writers, bytes }
@@ -147,7 +147,7 @@ impl Arguments {
         Ok(())
     }
 
-    /// The seconds without a failure, and the number of failures.
+    /// Returns how many seconds to run before the first failure, and how many failures to inject.
     pub(super) fn extent(&self) -> (u64, usize) {
         if self.quick {
             (self.seconds.min(1), self.rounds.min(5))
@@ -200,7 +200,8 @@ fn time(flag: &str, millis: f64) -> Result<Duration, String> {
     }
 }
 
-/// A path relative to the folder of the shell. cargo runs a benchmark in that of its package.
+/// Resolves a relative path against the directory in which the user ran Cargo (`$PWD`). The current
+/// directory would be wrong, because Cargo runs a benchmark in its package's directory.
 fn as_typed(path: &Path) -> PathBuf {
     std::env::var_os("PWD").map_or_else(|| path.into(), |folder| Path::new(&folder).join(path))
 }

@@ -11,13 +11,13 @@ use crate::support::reservoir::Totals;
 use crate::support::statistics::{p99, quantile};
 use crate::support::table::{Table, number};
 
-/// The columns of a distribution.
+/// The statistics that are reported for each distribution.
 const COLUMNS: [&str; 6] = ["min", "p50", "mean", "p90", "p99", "max"];
 
-/// The name, the meaning and the samples of a distribution, and the totals of omitted samples.
+/// A latency distribution, as `(name, description, kept samples, totals of the samples not kept)`.
 type Distribution<'a> = (&'static str, &'static str, &'a [u64], Totals);
 
-/// A situation, and what was measured in it.
+/// The conditions and results of one run of the `situation` benchmark.
 #[derive(Debug)]
 pub struct Results {
     scenario: Scenario,
@@ -28,7 +28,8 @@ pub struct Results {
 }
 
 impl Results {
-    /// `busy` is the number of threads that competed with the nodes.
+    /// Collects a run's results and derives the suggested timeouts. `busy` is the number of
+    /// spinning threads that competed with the nodes for the CPUs.
     pub fn new(scenario: Scenario, workload: Workload, busy: usize, samples: Samples) -> Results {
         Results {
             suggestion: suggest(&scenario, &samples),
@@ -63,7 +64,8 @@ impl Results {
         ]
     }
 
-    /// The conditions, the distributions, the counts and the suggestion.
+    /// Formats the text report: the run's conditions, a table of latencies, counters such as split
+    /// votes, and the suggested timeouts.
     pub fn table(&self) -> String {
         let (scenario, samples) = (&self.scenario, &self.samples);
         let mut text = format!(
@@ -129,7 +131,8 @@ impl Results {
         svg(&[diagram], None)
     }
 
-    /// Everything as JSON. The names of the conditions are those of the flags.
+    /// Formats the conditions and results as JSON. The keys for the conditions are named after the
+    /// command-line flags.
     pub fn json(&self) -> String {
         let (scenario, samples) = (&self.scenario, &self.samples);
         let mut all = json!({
@@ -187,13 +190,15 @@ impl Results {
         format!("{nodes} nodes, {failure}, timeouts {min}-{max} ms, heartbeat {heartbeat} ms")
     }
 
-    /// Without the error of the division by 100.
+    /// The packet loss in percent, rounded so that floating-point error does not turn 7 into
+    /// 7.000000000000001.
     fn loss_percent(&self) -> f64 {
         (self.scenario.network.loss * 1e11).round() / 1e9
     }
 }
 
-/// The line of a distribution, in units of so many milliseconds. Empty without samples.
+/// Formats a distribution as a table row, with times shown as multiples of `unit` milliseconds.
+/// Returns an empty string if there are no samples.
 fn row(
     table: &Table,
     (name, meaning, times, omitted): Distribution<'_>,
@@ -212,7 +217,7 @@ fn row(
     table.row(name, cells) + "\n"
 }
 
-/// The [`COLUMNS`] in milliseconds. `None` without samples.
+/// Computes the statistics named in [`COLUMNS`], in milliseconds. `None` if there are no samples.
 fn figures(times: &[u64], omitted: Totals) -> Option<[f64; 6]> {
     let all = times.iter().copied().fold(omitted, Totals::with);
     let at = |part| quantile(times, part);

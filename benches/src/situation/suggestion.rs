@@ -6,10 +6,10 @@ use crate::failover::rounds::REMEDY;
 use crate::failover::scenario::{Samples, Scenario, Timeouts};
 use crate::support::statistics::median;
 
-/// The accepted probability that all heartbeats of one election timeout are lost.
+/// The highest acceptable probability that every heartbeat within one election timeout is lost.
 const ALL_LOST: f64 = 1e-6;
 
-/// The fewest heartbeats per election timeout.
+/// The minimum number of heartbeats per election timeout.
 const HEARTBEATS: f64 = 5.0;
 
 /// Suggested timeouts, and the reason for the minimum election timeout.
@@ -17,7 +17,7 @@ const HEARTBEATS: f64 = 5.0;
 pub struct Suggestion {
     /// The timeouts.
     pub timeouts: Timeouts,
-    /// Completes "The minimum election timeout is".
+    /// The explanation for the user, worded to follow "The minimum election timeout is".
     pub reason: &'static str,
 }
 
@@ -34,7 +34,8 @@ impl fmt::Display for Suggestion {
     }
 }
 
-/// Adds timeouts to try to the error of a run, if others may prevent it.
+/// Appends suggested timeouts to a failed run's error message, if longer timeouts might prevent
+/// that error.
 pub fn with_suggestion(error: String, scenario: &Scenario) -> String {
     if !error.ends_with(REMEDY) {
         return error;
@@ -63,7 +64,7 @@ fn longest_bound(
     (too_short, why_too_short): (u64, &'static str),
 ) -> Suggestion {
     let network = scenario.network;
-    // A write and an election both take two round trips and one sync.
+    // A client's write and an election with pre-vote both take two round trips and one fsync.
     let expected = (2 * network.longest_round_trip() + scenario.sync).as_secs_f64() * 1e3;
     let write = median(&samples.writes).unwrap_or_default() / 1e6;
     let delay = samples.stall as f64 / 1e6 + network.jitter.as_secs_f64() * 1e3;
