@@ -16,11 +16,12 @@ pub use extent::Extent;
 
 use crate::support::processes::end_children_on_signal;
 
-/// What is measured, in this order. Each can be selected by a part of its name.
+/// The parts of the benchmark, in the order in which they run. A command-line argument selects the
+/// parts whose names contain it.
 pub const PARTS: [&str; 4] = ["commit", "election", "snapshots", "restart"];
 
-/// Measures the selected parts, and prints each row of the table as soon as it is measured.
-/// Returns the number of rows whose work did not end in time.
+/// Measures the selected parts, and prints each row of the table as soon as it is measured. Returns
+/// the number of measurements that timed out.
 ///
 /// # Panics
 /// If a node does not start, or no leader is elected.

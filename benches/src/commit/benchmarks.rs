@@ -14,7 +14,7 @@ use crate::support::nodes::{Store, Wire};
 use crate::support::results::{Commits, MAX_SAMPLES, add, nanos, save_if_measured};
 use criterion::{BenchmarkId, Criterion, SamplingMode, Throughput};
 
-/// The pace in the names of the benchmarks.
+/// The name component of the benchmarks that keep a fixed number of commands in flight.
 const IN_FLIGHT: &str = "in flight";
 
 const PACES: [Pace; 8] = [
@@ -78,7 +78,8 @@ fn commits(criterion: &mut Criterion, kind: Kind, scratch: &Path) -> Vec<Commits
     let Kind { nodes, wire, store } = kind;
     let mut group = criterion.benchmark_group(group(kind));
     group.sampling_mode(SamplingMode::Flat);
-    // One cluster for all paces: its log grows and is compacted, as in real use.
+    // All proposal patterns in `PACES` share one cluster, so its log grows and is compacted as in
+    // real use.
     let mut cluster = None;
     let mut floor = None;
     let measured = PACES.map(|pace| {
@@ -95,11 +96,13 @@ fn commits(criterion: &mut Criterion, kind: Kind, scratch: &Path) -> Vec<Commits
             ..Commits::default()
         };
         let name = if at_once { "at once" } else { IN_FLIGHT };
-        // One iteration commits a full window of commands, so that a short sample has at least one.
+        // One criterion iteration commits `in_flight` commands, so that even a sample with a single
+        // iteration reaches the intended number of commands in flight.
         let window = in_flight as u64;
         group.throughput(Throughput::Elements(window));
         group.bench_function(BenchmarkId::new(name, in_flight), |bencher| {
-            // Outside of the measurement, from which criterion derives the length of a sample.
+            // Start the cluster outside `iter_custom`. Otherwise criterion would include the
+            // startup time when it estimates how many iterations fit into a sample.
             let cluster = cluster.get_or_insert_with(|| CommitCluster::start(kind, scratch));
             if in_flight == 1 && !at_once {
                 let floor = floor.get_or_insert_with(|| CommitFloor::start(kind, scratch));
@@ -118,7 +121,8 @@ fn commits(criterion: &mut Criterion, kind: Kind, scratch: &Path) -> Vec<Commits
     measured.into()
 }
 
-/// Commits single commands, then measures their floor as often.
+/// Commits commands one at a time, and then takes the same number of lower-bound samples. Adds both
+/// series to `record`, and returns the total time of the commits.
 fn one_by_one(
     commands: u64,
     cluster: &CommitCluster,
@@ -141,8 +145,11 @@ fn one_by_one(
     all
 }
 
-/// Only criterion reports these results, because the saved samples and their tables assume that all
-/// commands have the same size. The nodes are in memory, since an fsync would hide the transport.
+/// Benchmarks commits of `size`-byte commands. The nodes use in-memory storage, because fsync time
+/// would hide the cost of the transport.
+///
+/// The results appear only in criterion's output, because our own tables and saved samples assume a
+/// single command size.
 fn commits_of_size(criterion: &mut Criterion, wire: Wire, size: usize, scratch: &Path) {
     let (nodes, store) = (3, Store::Memory);
     let name = format!("commit of {size} bytes, {nodes} nodes, {wire}, {store}");
@@ -150,7 +157,8 @@ fn commits_of_size(criterion: &mut Criterion, wire: Wire, size: usize, scratch: 
     group.sampling_mode(SamplingMode::Flat);
     let start = || {
         let cluster = LargeCluster(CommitCluster::start(Kind { nodes, wire, store }, scratch));
-        // The first large command may wait until the nodes have agreed to use fragments.
+        // Commit one untimed command, because the first large command may have to wait until the
+        // nodes have agreed to use fragmented messages.
         cluster.commit(1, size, 1);
         cluster
     };

@@ -9,7 +9,8 @@ use crate::commit::cluster::COMMAND;
 use crate::support::nodes::{long_timeouts, wait_for_ready_leader};
 use crate::support::stopwatch::now;
 
-/// The time from reconnecting a follower that lacks this many entries until it serves a read.
+/// Measures catch-up by log replication. A follower misses `entries` entries while disconnected,
+/// and is then timed from its reconnection until it serves a read.
 ///
 /// # Panics
 /// If an operation fails.
@@ -28,7 +29,8 @@ pub fn catch_up(entries: u64) -> Duration {
     })
 }
 
-/// The time from reconnecting a follower that lacks a snapshot of this size until it serves a read.
+/// Measures catch-up by snapshot transfer. A disconnected follower that needs a snapshot of the
+/// given size is timed from its reconnection until it serves a read.
 ///
 /// # Panics
 /// If an operation fails.
@@ -40,8 +42,9 @@ pub fn install(bytes: usize) -> Duration {
     })
 }
 
-/// Disconnects a follower of three nodes while the leader does this `work`. Returns the time from
-/// the reconnection until the follower serves a read, and so has applied all of it.
+/// Starts three nodes, and disconnects one follower while `work` runs on the leader. Returns the
+/// time from the reconnection until that follower serves a linearizable read, which shows that it
+/// has caught up.
 fn after_a_cut(state: &Bytes, work: impl FnOnce(&Node)) -> Duration {
     let network = LocalNetwork::new();
     let start = |node: usize| {

@@ -29,10 +29,9 @@ pub struct Kind {
 /// How commands are proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pace {
-    /// This many in flight, each proposed on its own: one that is committed makes room for the
-    /// next.
+    /// Keeps this many commands in flight, by proposing a new command whenever one commits.
     Window(usize),
-    /// This many in one call. The next batch follows when all of them are committed.
+    /// Proposes this many commands in one call, and waits for all of them before the next batch.
     Batch(usize),
 }
 
@@ -53,7 +52,7 @@ impl CommitCluster {
         CommitCluster::over(transports(kind.wire, kind.nodes), kind.store, scratch)
     }
 
-    /// The same with one node for each of these transports.
+    /// Like `start`, but runs one node on each of the given transports.
     pub(super) fn over(
         transports: Vec<Arc<dyn Transport>>,
         storage: Store,

@@ -8,15 +8,16 @@ use crate::election::floor::MessageFloor;
 use crate::support::disk::Disk;
 use crate::support::nodes::Store;
 
-/// What a commit needs at least: a round trip to a majority. With durable storage also one raw
-/// write, that of the last follower: the other nodes could write at the same time.
+/// Measures the minimum work of a commit: one round trip to a majority, plus one write and fsync of
+/// a plain file if the storage is durable. Only one write counts, because the nodes can write in
+/// parallel.
 pub struct CommitFloor {
     messages: MessageFloor,
     disk: Option<Disk>,
 }
 
 impl CommitFloor {
-    /// Starts the endpoints, and creates the files under `scratch`.
+    /// Opens the sockets or channels, and for durable storage creates the files under `scratch`.
     ///
     /// # Panics
     /// If the system provides no sockets or files.
@@ -28,7 +29,8 @@ impl CommitFloor {
         }
     }
 
-    /// Measures the messages and the write once. In memory, the write takes no time.
+    /// Takes one sample, and returns `(round-trip time, disk write time)`. The write time is zero
+    /// for in-memory storage.
     ///
     /// # Panics
     /// If the disk fails, or a message is lost.
@@ -36,7 +38,7 @@ impl CommitFloor {
         let disk = self.disk.as_mut();
         let write = disk.map(|disk| disk.raw_without_pause().expect("a disk without errors"));
         if write.is_some() {
-            // Fills the caches again.
+            // Run an untimed round trip to warm the CPU caches again after the disk write.
             self.messages.round_trip().expect("no message is lost");
         }
         let messages = self.messages.round_trip().expect("no message is lost");

@@ -10,10 +10,11 @@ use std::thread;
 
 use biglock::{Inbox, Message, NodeId, Outside, Transport, TransportError, codec};
 
-/// The size of the entries in one message, in bytes. A single entry may be longer.
+/// The limit on the total size of the entries in one message, in bytes. A single entry may exceed
+/// it.
 const PAYLOAD: usize = 17 << 20;
 
-/// One end of a TCP network.
+/// One node's TCP transport.
 pub struct TcpTransport {
     id: NodeId,
     listener: TcpListener,
@@ -96,7 +97,7 @@ impl Transport for TcpTransport {
             bytes[..8].copy_from_slice(&length.to_be_bytes());
             if let Ok(link) = self.link(message.to) {
                 let mut link = link.lock().unwrap_or_else(PoisonError::into_inner);
-                // The cluster is being stopped.
+                // Ignore write errors, which occur when the cluster shuts down.
                 let _ = link.write_all(&bytes);
             }
         }

@@ -36,7 +36,7 @@ pub fn measure(setup: Setup, scratch: &Path, elections: usize) -> (Vec<Vec<Durat
     let trace = Trace::default();
     let mut cluster = Cluster::traced(setup, scratch, &trace);
     let mut rows = Vec::with_capacity(elections);
-    // Invalid elections are repeated.
+    // Invalid elections are retried, so there can be more attempts than rows.
     let mut attempts = 0;
     while rows.len() < elections {
         assert!(

@@ -27,8 +27,8 @@ struct Running {
     member: Member,
     process: Process,
     seen: Arc<Mutex<Seen>>,
-    /// The memory that the store took when it was filled, and the peak of the whole node since
-    /// then, in bytes.
+    /// Memory use in bytes. `state` is how much the process grew when its key-value store was
+    /// filled, and `peak` is the highest use of the whole process since then.
     state: u64,
     peak: u64,
 }
@@ -36,20 +36,22 @@ struct Running {
 /// What a node has reported.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
-    /// Whether its store has all keys.
+    /// Whether the node has filled its key-value store with the initial keys.
     pub filled: bool,
-    /// Its latest state.
+    /// The node's latest status.
     pub status: Option<Status>,
-    /// The end of each commit, and the nanoseconds that it took.
+    /// The completion time of each commit, and its latency in nanoseconds.
     pub commits: Vec<(Moment, u64)>,
-    /// The snapshots that it took, from the first access to the state until the snapshot is
-    /// durable, and so are the entries that the log had by then.
+    /// The start and end time of each snapshot that the node took. A snapshot starts when the node
+    /// first accesses the state machine for it. It ends once both the snapshot and the log entries
+    /// appended in the meantime are durable.
     pub snapshots: Vec<(Moment, Moment)>,
-    /// The longest time by which the machine delayed a thread of this node that only sleeps, in
-    /// nanoseconds.
+    /// The longest scheduling pause in the node's process, in nanoseconds. It is measured by how
+    /// late an otherwise idle thread wakes up.
     pub stall: u64,
     begun: Option<Moment>,
-    /// The end of the log when the node replaced its snapshot.
+    /// The node's last log index when it first reported its new snapshot. The snapshot counts as
+    /// finished once the log is durable up to this index.
     taken: Option<u64>,
 }
 
@@ -82,7 +84,7 @@ impl Seen {
 }
 
 impl Cluster {
-    /// Starts all nodes in `folder`, each with so many keys, and waits for a leader.
+    /// Starts all nodes in `folder`, waits for a leader, and fills each store with `keys` keys.
     ///
     /// # Panics
     /// If a process does not start, or there is no leader within five minutes.
@@ -127,7 +129,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a node the addresses of all, and so starts it.
+    /// Sends all nodes' addresses to the process of `node`, which needs them to start its Raft
+    /// node.
     fn introduce(&mut self, node: usize) {
         let address = |node: &Running| (node.member.id, node.member.listen);
         let all = self.nodes.iter().map(address).collect();
@@ -143,8 +146,8 @@ impl Cluster {
         fs::remove_dir_all(self.folder_of(node)).expect("the folder of a node");
     }
 
-    /// Replaces an [erased](Cluster::erase) node by a new one without a state, which is a learner.
-    /// A node that lost its files must not return under its former id.
+    /// Replaces an [erased](Cluster::erase) node with a new, empty learner. The learner gets a new
+    /// node ID, because a node that has lost its files must not rejoin under its old ID.
     ///
     /// # Panics
     /// If that fails.
@@ -162,7 +165,7 @@ impl Cluster {
         self.order_all(&Order::Replace(old, new.id, new.listen));
     }
 
-    /// The leader writes so many bytes a second from now on.
+    /// Sets the rate at which the leader proposes writes, in bytes per second.
     pub fn write(&mut self, bytes_a_second: u64) {
         self.order_all(&Order::Write(bytes_a_second));
     }
@@ -173,8 +176,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until `done`, and watches the memory of the nodes meanwhile. Returns whether it was
-    /// done in time.
+    /// Waits until `done` returns true, tracking each node's peak memory use in the meantime.
+    /// Returns false if `limit` expires first.
     pub fn wait(&mut self, limit: Duration, done: impl Fn(&Cluster) -> bool) -> bool {
         let begin = now();
         while !done(self) {
@@ -207,7 +210,8 @@ impl Cluster {
         });
     }
 
-    /// Waits until idle nodes have freed their old files: no directory becomes smaller any more.
+    /// Waits until the idle nodes have freed their obsolete files. This is assumed once the data
+    /// directories have stopped shrinking.
     pub fn wait_until_freed(&mut self) {
         let smallest = Cell::new((u64::MAX, now()));
         self.wait(Duration::from_secs(180), |cluster| {
@@ -217,7 +221,8 @@ impl Cluster {
             if size < smallest.get().0 {
                 smallest.set((size, now()));
             }
-            // To free a part can take seconds on a disk that is slow at it.
+            // Wait for 10 s without any shrinking, because a slow disk can take seconds to free
+            // even part of a file.
             now().since(smallest.get().1) > Duration::from_secs(10)
         });
     }
@@ -227,7 +232,8 @@ impl Cluster {
         lock(&self.nodes[node].seen)
     }
 
-    /// A value from the latest state of a node. The default before the first.
+    /// Applies `value` to the node's latest reported status. Returns `T::default()` if the node has
+    /// not reported a status yet.
     pub fn status<T: Default>(&self, node: usize, value: impl Fn(&Status) -> T) -> T {
         self.seen(node)
             .status
@@ -257,20 +263,21 @@ impl Cluster {
         (0..NODES).map(commit).max().unwrap_or_default()
     }
 
-    /// The longest time by which the machine delayed a thread that only sleeps, in milliseconds. If
-    /// it is as long as the election timeout, the machine causes leader changes.
+    /// The longest scheduling pause in any node's process, in milliseconds. A pause as long as the
+    /// election timeout can cause a leader change through no fault of Biglock.
     pub fn longest_stall(&self) -> u64 {
         let stall = |node| self.seen(node).stall / 1_000_000;
         (0..NODES).map(stall).max().unwrap_or_default()
     }
 
-    /// The most memory that any node has used beyond its state, in bytes.
+    /// The highest memory overhead of any node, in bytes: the node's peak memory use minus the size
+    /// of its key-value store.
     pub fn memory_beyond_state(&self) -> u64 {
         let beyond = |node: &Running| node.peak.saturating_sub(node.state);
         self.nodes.iter().map(beyond).max().unwrap_or_default()
     }
 
-    /// The size of the largest directory of a node on the disk, in bytes.
+    /// The disk usage of the largest data directory, in bytes.
     pub fn largest_folder(&self) -> u64 {
         let sizes = (0..NODES).map(|node| allocated(&self.folder_of(node)));
         sizes.max().unwrap_or_default()
@@ -305,7 +312,8 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The memory of a process that no file backs, in bytes. 0 if it has ended, or without Linux.
+/// The anonymous resident memory of a process, in bytes. Returns 0 if the process has exited or the
+/// platform is not Linux.
 fn memory(process: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     let line = status
@@ -315,7 +323,7 @@ fn memory(process: u32) -> u64 {
     kib.unwrap_or_default() * 1024
 }
 
-/// What the files in a folder occupy on the disk, in bytes.
+/// The disk space allocated to all files under `folder`, in bytes.
 fn allocated(folder: &Path) -> u64 {
     let size = |entry: fs::DirEntry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => allocated(&entry.path()),
@@ -323,7 +331,7 @@ fn allocated(folder: &Path) -> u64 {
         Ok(metadata) => std::os::unix::fs::MetadataExt::blocks(&metadata) * 512,
         #[cfg(not(unix))]
         Ok(metadata) => metadata.len(),
-        // Deleted meanwhile.
+        // The file was deleted after the directory was listed.
         Err(_) => 0,
     };
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();

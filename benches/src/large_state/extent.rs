@@ -3,16 +3,17 @@
 
 pub(super) const MIB: u64 = 1 << 20;
 
-/// The extent of a run.
+/// The parameters that determine the size and length of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Extent {
-    /// The state of each node, in bytes.
+    /// The size of each node's state machine, in bytes.
     pub state: u64,
-    /// The fewest snapshots that each node takes during the steady writes.
+    /// The phase with a steady write rate lasts until every node has taken this many snapshots.
     pub snapshots: usize,
-    /// After how many log limits of further writes the directory is measured.
+    /// How much to write before measuring disk usage, as a multiple of the log size at which every
+    /// node has taken a snapshot.
     pub log_limits: u64,
-    /// The number of commits and elections of each kind.
+    /// The number of commits or elections to time for each latency row.
     pub samples: usize,
 }
 
@@ -25,7 +26,7 @@ impl Extent {
         samples: 300,
     };
 
-    /// The run of `--full`.
+    /// The long run that `--full` selects.
     pub const FULL: Extent = Extent {
         state: 1024 * MIB,
         snapshots: 5,

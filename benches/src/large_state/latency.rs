@@ -16,7 +16,8 @@ use crate::support::results::nanos;
 use crate::support::statistics::median;
 use crate::support::stopwatch::{SILENCE, pause};
 
-/// One command at a time, in turn with its floor.
+/// Measures commit latency with one command in flight, and prints its ratio to the lower bound. The
+/// lower bound is sampled after each commit.
 pub(super) fn commit(extent: Extent, scratch: &Path) {
     let kind = Kind {
         nodes: NODES,
@@ -45,7 +46,8 @@ pub(super) fn commit(extent: Extent, scratch: &Path) {
     print_ratios("commit", &[bound]);
 }
 
-/// Elections until a majority knows the leader, each in turn with its messages and raw writes.
+/// Measures election latency until a majority knows the leader, and prints its ratio to the lower
+/// bound. The lower bound (the messages plus one fsync) is sampled after each election.
 pub(super) fn elections(extent: Extent, scratch: &Path) {
     let mut rejected = 0;
     let bounds = [3, 5, 7].map(|nodes| {

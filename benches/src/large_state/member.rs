@@ -24,42 +24,43 @@ use crate::support::processes::{self, report, spawn};
 use crate::support::results::nanos;
 use crate::support::stopwatch::{Moment, now, pause};
 
-/// The size of a key with its value in a snapshot, and nearly that of an entry in the log. The
-/// default datagram carries it.
+/// The size of one key-value pair in a snapshot, in bytes. The log entry that writes the pair is
+/// about the same size, and fits into a datagram of the default size.
 pub const ENTRY: u64 = 960;
 const VALUE: usize = 940;
 
 /// The number of nodes in a cluster.
 pub const NODES: usize = 3;
 
-/// How a node starts.
+/// The configuration that the benchmark passes to a node's process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Member {
-    /// Counts from 0.
+    /// The node's zero-based index.
     pub node: usize,
-    /// Its id. Higher than the number of nodes if it joins a cluster.
+    /// The node ID. An ID above `NODES` means that the node joins an existing cluster.
     pub id: NodeId,
-    /// With port 0, the system chooses the port.
+    /// The address to listen on. With port 0, the system chooses the port.
     pub listen: SocketAddr,
     /// The directory that contains the directories of all nodes.
     pub folder: PathBuf,
     /// [`Config::snapshot_after_bytes`].
     pub log_limit: usize,
-    /// The number of keys in the store before the first write. A node that joins gets them from the
-    /// others.
+    /// The number of keys that the store is filled with before the measured writes begin. It is 0
+    /// for a joining node, which receives the keys from the leader.
     pub keys: u64,
 }
 
 /// What the benchmark sends to a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// The addresses of all nodes. Now the node starts.
+    /// Starts the Raft node, given the addresses of all nodes.
     Start(Vec<(NodeId, SocketAddr)>),
-    /// If the node is the leader, it has all nodes fill their stores.
+    /// Makes the leader propose the command that fills every node's store. Other nodes ignore this.
     Fill,
-    /// While the node is the leader, it writes so many bytes a second.
+    /// Sets the rate, in bytes per second, at which the node proposes writes whenever it is leader.
     Write(u64),
-    /// If the node is the leader, it removes the first node, and adds the second as a learner.
+    /// Makes the leader remove the node with the first ID, and add a learner with the second ID at
+    /// the given address. Other nodes ignore this.
     Replace(NodeId, NodeId, SocketAddr),
 }
 
@@ -68,34 +69,37 @@ pub enum Order {
 pub enum Report {
     /// The socket is bound.
     Ready(SocketAddr),
-    /// The store has all keys.
+    /// The store has been filled with the initial keys.
     Filled,
-    /// The current state, every [`POLL`].
+    /// The node's current status, sent every [`POLL`].
     Status(Box<Status>),
     /// The node begins to take a snapshot.
     Snapshot,
-    /// A command was committed after so many nanoseconds.
+    /// The time from proposing a batch of commands until its last command completed, in
+    /// nanoseconds.
     Commit(u64),
-    /// The longest delay so far of a thread that only sleeps, in nanoseconds.
+    /// The longest scheduling pause in this process so far, in nanoseconds.
     Stall(u64),
 }
 
-/// The interval between two reports of the state.
+/// The interval between a node's status reports.
 pub const POLL: Duration = Duration::from_millis(10);
 
 /// The interval between two batches of commands.
 const PACE: Duration = Duration::from_millis(4);
-/// The most commands in a batch.
+/// The maximum number of commands in a batch.
 const MAX_BATCH: u64 = 512;
-/// The most commands in flight. Enough for two seconds of the steady writes, so that every command
-/// that a pause delays is measured.
+/// The limit on commands in flight, which equals about one second of writes at the benchmark's
+/// steady rate. The writer thus keeps proposing while commits stall, so the latency samples include
+/// all commands that the stall delays.
 const MAX_IN_FLIGHT: u64 = 16 * 1024;
 
 impl Member {
-    /// What the arguments of this process describe. `None` if it is not to run a node.
+    /// Reads the node's configuration from the command line. Returns `None` if this process was not
+    /// started as a child node.
     ///
     /// # Panics
-    /// If the description is not valid.
+    /// If the configuration is invalid.
     pub fn from_arguments() -> Option<Member> {
         processes::description()
     }
@@ -163,14 +167,15 @@ fn put(key: u64) -> Bytes {
     Command::put(format!("key {key:>10}"), vec![key as u8; VALUE]).into()
 }
 
-/// Writes at the wanted rate while this node is the leader.
+/// Proposes writes at `rate` bytes per second whenever this node is the leader.
 fn write(node: &Node, rate: &AtomicU64, keys: u64) {
     let (sent, waiting) = channel::<(Moment, u64, Proposal)>();
     let replied = Arc::new(AtomicU64::new(0));
     let replies = replied.clone();
     spawn("replies", move || {
         for (begin, count, last) in waiting {
-            // An error is the end of the wait, too: the node is no longer the leader.
+            // An error means that the node has lost leadership. Report the time waited in that case
+            // too.
             let _ = last.wait();
             report(&Report::Commit(nanos(now().since(begin))));
             replies.fetch_add(count, Ordering::Relaxed);
@@ -193,7 +198,7 @@ fn write(node: &Node, rate: &AtomicU64, keys: u64) {
         if key - replied.load(Ordering::Relaxed) > MAX_IN_FLIGHT {
             continue;
         }
-        // All over the store, as real writes are.
+        // Hash the counter to scatter the writes over all keys, as in a real workload.
         let commands: Vec<Bytes> = (key..key + owed as u64)
             .map(|key| put(key.wrapping_mul(0x9E37_79B9) % keys))
             .collect();
@@ -208,7 +213,7 @@ fn write(node: &Node, rate: &AtomicU64, keys: u64) {
     }
 }
 
-/// Reports the state of the node, and stalls of the machine.
+/// Periodically reports the node's status and the longest scheduling pause to the parent process.
 fn report_status(node: &Node) {
     let pauses = Pauses::watch();
     loop {
@@ -218,11 +223,12 @@ fn report_status(node: &Node) {
     }
 }
 
-/// The command that fills the store. Allocators divide the memory among the threads. So the apply
-/// thread must allocate the whole state, as in a program.
+/// The command that fills the store with its initial keys. Filling by a command makes the apply
+/// thread allocate the whole state, as in a real application. This matters for the memory
+/// measurements, because allocators keep a separate heap for each thread.
 const FILL: &str = "fill";
 
-/// The store, which reports when it is filled, and when a snapshot begins.
+/// A `KvStore` that tells the parent process when it has been filled, and when a snapshot begins.
 struct Reporting {
     store: KvStore,
     keys: u64,

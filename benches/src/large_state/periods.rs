@@ -3,22 +3,23 @@
 use crate::support::statistics::{median, quantile};
 use crate::support::stopwatch::Moment;
 
-/// A period is divided into parts with so many commits, about a second of the steady writes. A
-/// longer period has more stalls of a shared disk, so its quantiles cannot be compared with those
-/// of a shorter one.
+/// Latency quantiles are computed over chunks of this many commits, about one second of writes.
+/// Whole periods would not be comparable, because they differ in length, and a longer period
+/// catches more of a shared disk's occasional stalls.
 const PART: usize = 200;
 
-/// The nanoseconds of the commits in each period.
+/// Commit latencies in nanoseconds, grouped into periods with and without a running snapshot.
 #[derive(Debug, Default)]
 pub struct Periods {
-    /// The periods in which at least one node took a snapshot.
+    /// The periods in which at least one node was taking a snapshot.
     during: Vec<Vec<u64>>,
-    /// Those in between.
+    /// The periods in which no node was taking a snapshot.
     without: Vec<Vec<u64>>,
 }
 
 impl Periods {
-    /// Sorts commits, each with its end and its nanoseconds, by the snapshots that they overlap.
+    /// Groups commits into periods, according to whether they overlap a snapshot. Each snapshot is
+    /// given as `(start, end)`, and each commit as `(completion time, latency in nanoseconds)`.
     pub fn new(mut snapshots: Vec<(Moment, Moment)>, commits: Vec<(Moment, u64)>) -> Periods {
         snapshots.sort_unstable();
         let mut busy: Vec<(Moment, Moment)> = Vec::new();
@@ -33,7 +34,7 @@ impl Periods {
             without: vec![Vec::new(); busy.len() + 1],
         };
         for (end, took) in commits {
-            // The first one that did not end before this commit began.
+            // Find the first snapshot period that had not yet ended when this commit began.
             let next = busy.partition_point(|(_, to)| end.since(*to).as_nanos() >= took.into());
             match busy.get(next) {
                 Some((from, _)) if *from <= end => periods.during[next].push(took),
@@ -43,8 +44,11 @@ impl Periods {
         periods
     }
 
-    /// This quantile of the median part with a snapshot, and that of the median one without, in
-    /// nanoseconds. `None` if there is no part of either kind.
+    /// Returns a typical latency quantile in nanoseconds, as
+    /// `(during snapshots, outside snapshots)`.
+    ///
+    /// For each of the two, it computes the quantile `part` (0 to 1) of every chunk of `PART`
+    /// commits, and takes the median over the chunks. Returns `None` if either has no full chunk.
     pub fn quantiles(&self, part: f64) -> Option<(f64, f64)> {
         let typical = |periods: &[Vec<u64>]| {
             let parts = periods.iter().flat_map(|period| period.chunks_exact(PART));
@@ -65,7 +69,7 @@ mod tests {
     #[test]
     fn one_slow_part_does_not_count() {
         let at = |(from, to)| (Moment(from), Moment(to));
-        // The first two overlap.
+        // The first two snapshots overlap, so they merge into one period.
         let snapshots = [
             (2_000, 2_500),
             (1_000, 2_200),
@@ -81,7 +85,7 @@ mod tests {
         let commits = (0..8_000).map(|end| (Moment(end), took(end)));
         let periods = Periods::new(snapshots.to_vec(), commits.collect());
         assert_eq!((periods.during.len(), periods.without.len()), (3, 4));
-        // Those that began before the end of the snapshot.
+        // 1,501 commits end within the first snapshot period, and 9 more begin before it ends.
         assert_eq!(periods.during[0].len(), 1_501 + 9);
         assert_eq!(periods.quantiles(0.99), Some((30.0, 10.0)));
         let none = Periods::new(Vec::new(), Vec::new());

@@ -13,12 +13,12 @@ use super::member::NODES;
 use super::row::print;
 use crate::support::nodes::{Store, store};
 
-/// The entries of a write.
+/// The number of entries per storage write while preparing a node's log.
 const BATCH: u64 = 10_000;
 
-/// Counts the leader changes after the first election, until all nodes have applied the whole log.
-/// The log consists of small commands, and is as large as the state of the other parts. Returns
-/// the number of failed rows.
+/// Starts the nodes on a prepared log of about `extent.state` bytes of small commands. Prints the
+/// number of leader changes from the first election until all nodes have applied the whole log.
+/// Returns 1 if this measurement timed out, and 0 otherwise.
 pub(super) fn measure(extent: Extent, scratch: &Path) -> usize {
     let folder = TempDir::new_in(scratch).expect("a temporary folder");
     let entries = extent.state / entry(1).size() as u64 / BATCH * BATCH + BATCH;

@@ -13,24 +13,27 @@ use super::periods::Periods;
 use super::row::{print, print_ratio};
 use crate::support::stopwatch::now;
 
-/// The steady writes, in bytes a second.
+/// The write rate of the steady phase, in bytes per second.
 const STEADY: u64 = 16 * MIB;
-/// The part of the transfer rate of a snapshot at which the others write.
+/// The target write rate while a learner catches up, as a fraction of the snapshot transfer
+/// throughput in an idle cluster.
 const BUSY: f64 = 0.8;
-/// After so many times the duration of an undisturbed transfer, a follower has not caught up.
+/// The time limit for a learner to catch up under write load, as a multiple of its catch-up time in
+/// an idle cluster.
 const MAX_TRANSFERS: f64 = 20.0;
 
-/// The size of the log after which every node has taken a snapshot: that of the state and a
-/// quarter, because the nodes do not all take their snapshots at the same time.
+/// The log size in bytes by which every node has taken a snapshot. A snapshot is due when the log
+/// is as large as the state, but the nodes stagger their snapshots, which adds up to a quarter.
 fn log_limit(state: u64) -> u64 {
     state + state / 4
 }
 
-/// Returns the number of failed rows.
+/// Runs all three phases and prints their results. Returns the number of phases that timed out.
 pub(super) fn measure(extent: Extent, scratch: &Path) -> usize {
     let folder = TempDir::new_in(scratch).expect("a temporary folder");
     let state = extent.state;
-    // A sixteenth of the state, which is the default for a state of 1 GiB.
+    // Set `snapshot_after_bytes` to a sixteenth of the state size. For a state of 1 GiB, this
+    // equals the setting's default.
     let mut cluster = Cluster::start(folder, (state / 16) as usize, state / ENTRY);
     let has_snapshots = steady_writes(&mut cluster, extent);
     let steady = cluster.memory_beyond_state() / MIB;
@@ -52,7 +55,8 @@ pub(super) fn measure(extent: Extent, scratch: &Path) -> usize {
     failed
 }
 
-/// Returns whether the nodes took all their snapshots in time.
+/// Writes at a steady rate until every node has taken `extent.snapshots` snapshots, then prints the
+/// leader changes and the commit latency. Returns false if the snapshots took too long.
 fn steady_writes(cluster: &mut Cluster, extent: Extent) -> bool {
     let term = cluster.term();
     cluster.write(STEADY);
@@ -79,8 +83,11 @@ fn steady_writes(cluster: &mut Cluster, extent: Extent) -> bool {
     taken >= extent.snapshots
 }
 
-/// Compares the commits while any node takes a snapshot with the others. A disk of a shared machine
-/// stalls now and then. So the p99 is that of a second, and the ratio that of the median seconds.
+/// Prints the ratio of the p99 commit latency during snapshots to the p99 outside them.
+///
+/// A shared machine's disk stalls occasionally, which would dominate an overall p99. The p99 is
+/// therefore computed for each second or so of commits, and the medians of those values are
+/// compared.
 fn commits_during_snapshots(cluster: &Cluster) {
     let snapshots = (0..NODES).flat_map(|node| cluster.seen(node).snapshots.clone());
     let commits = (0..NODES).flat_map(|node| cluster.seen(node).commits.clone());
@@ -93,15 +100,15 @@ fn commits_during_snapshots(cluster: &Cluster) {
     print_ratio(&what, during / without);
 }
 
-/// Writes as fast as the cluster can, and measures the largest folder after that. Returns the
-/// speed, in bytes a second, and whether the writes ended in time.
+/// Writes as fast as the cluster allows, then prints the disk usage of the largest data directory.
+/// Returns the write throughput in bytes per second, and whether the writes finished in time.
 fn folder_size(cluster: &mut Cluster, extent: Extent) -> (f64, bool) {
     let limit = log_limit(extent.state);
     let (from, bytes) = (cluster.committed(), extent.log_limits * limit);
     let begin = now();
     cluster.write(u64::MAX);
     let written = |cluster: &Cluster| (cluster.committed() - from) * ENTRY >= bytes;
-    // A twentieth of what the disk of a laptop can write.
+    // The timeout assumes only 10 MiB/s, about a twentieth of a laptop disk's write throughput.
     let in_time = cluster.wait(Duration::from_secs(30 + bytes / (10 * MIB)), written);
     let fastest = ((cluster.committed() - from) * ENTRY) as f64 / now().since(begin).as_secs_f64();
     cluster.write(0);
@@ -120,8 +127,8 @@ fn folder_size(cluster: &mut Cluster, extent: Extent) -> (f64, bool) {
     (fastest, true)
 }
 
-/// A new learner gets the state from the others twice: while they are idle, and while they write.
-/// Returns whether it caught up.
+/// Measures how long an empty learner takes to catch up, first in an idle cluster and then under
+/// write load, and prints the ratio. Returns whether the learner caught up in time in both cases.
 fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) -> bool {
     let transfer = |cluster: &mut Cluster, lag: u64, limit| {
         let leader = cluster.leader();
@@ -143,11 +150,12 @@ fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) -> bool {
         return false;
     }
     let rate = state as f64 / idle.as_secs_f64();
-    // At its own limit, a cluster leaves no processor time for another node of the same machine.
+    // Cap the write rate at half of the cluster's maximum throughput. At the maximum, the other
+    // nodes would leave no CPU time for the learner, which runs on the same machine.
     let busy = (BUSY * rate).min(fastest / 2.0);
     cluster.write(busy as u64);
     let (from, begin) = (cluster.committed(), now());
-    // It lacks less than what the others write in half a second.
+    // The learner counts as caught up once it is at most half a second of writes behind.
     let lag = (busy / 2.0) as u64 / ENTRY;
     let (done, took) = transfer(cluster, lag, idle.mul_f64(MAX_TRANSFERS));
     let written = (cluster.committed() - from) * ENTRY;
