@@ -16,7 +16,7 @@ use biglock_benches::{has_flag, sample_count};
 const WIRES: [Wire; 2] = [Wire::Udp, Wire::UdpWithKey];
 const NODES: usize = 3;
 
-/// The number of commands that are committed one after the other in each turn.
+/// The number of commands per sample. The clusters with and without a key take samples alternately.
 const COMMITS: u64 = 200;
 
 fn main() {

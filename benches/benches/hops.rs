@@ -73,7 +73,9 @@ fn main() {
     print!("{}", Load::since(begin).note(&[]));
 }
 
-/// Compares elections with their floor, and with their messages between threads that sleep.
+/// Shows what thread wake-ups add to election latency. Compares real elections with exchanging only
+/// their messages: on a single thread (the lower bound), with a thread per node, and with Biglock's
+/// hand-offs between the candidate's threads.
 fn hand_offs(scratch: &Path, elections: usize) {
     let titles = ["floor", "with threads", "with hand-offs", "election"];
     let table = Table::new("", 26).numbers(titles, 14);

@@ -10,7 +10,8 @@ use biglock_benches::support::nodes::Store;
 use biglock_benches::support::statistics::median;
 use biglock_benches::support::table::{Table, millis, ratio};
 
-/// The number of turns, without the first, which fills caches and windows.
+/// The number of timed runs per row and transport. One extra run comes first, to warm the caches
+/// and let the congestion windows grow.
 const TURNS: usize = 15;
 
 fn main() {
@@ -28,7 +29,8 @@ fn main() {
         let start = |network| LargeCluster::start(network, store, scratch);
         let all = [Network::Tcp, Network::Udp, Network::OldUdp].map(start);
         for (count, size) in [(1, 1_000_000), (1, 16 << 20), (2000, 1000)] {
-            // A cluster with a member of release 0.1.0 accepts no long commands.
+            // Skip `Network::OldUdp` for large commands. Like release 0.1.0, it accepts only
+            // commands that fit into one datagram.
             let clusters = if size > 1000 { &all[..2] } else { &all[..] };
             let mut times = vec![Vec::new(); clusters.len()];
             for turn in 0..=TURNS {

@@ -13,7 +13,7 @@ use biglock_benches::support::load::{Load, Ticks};
 use biglock_benches::{exit_status, measures};
 use mimalloc::MiMalloc;
 
-/// The allocator of the program `biglock`.
+/// Use the same allocator as the `biglock` binary, so that memory use is comparable.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

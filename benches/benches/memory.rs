@@ -17,10 +17,11 @@ fn main() {
     }
     let before = HEAP.current_usage();
     let mut config = Config::new(1, [1]);
-    // No compaction.
+    // Disable snapshots, so that the log is never compacted.
     config.snapshot_after_bytes = usize::MAX;
     let transport = LocalNetwork::direct().transport(1);
-    // It discards the writes: `MemoryStorage` would hold a second copy of the log.
+    // Discard all writes. Otherwise `MemoryStorage` would hold a second copy of the log, which
+    // would count towards the measured heap.
     let storage = HookedStorage::new(MemoryStorage::new()).on_write(|_, _, _| Ok(()));
     let node = Node::start(config, storage, transport, ()).expect("the node starts");
     while node.status().role != RoleKind::Leader {

@@ -24,7 +24,8 @@ use criterion::{BatchSize, Criterion};
 fn start(id: u64, network: &LocalNetwork) -> Node {
     let (storage, transport) = (MemoryStorage::new(), network.transport(id));
     let mut config = Config::new(id, [1, 2, 3]);
-    // A transfer fails after the longest timeout, and no pause should cause another election.
+    // Use long election timeouts, so that a scheduling pause neither triggers an election nor
+    // aborts a leadership transfer, which must finish within the maximum election timeout.
     config.election_timeout_min = Duration::from_secs(2);
     config.election_timeout_max = Duration::from_secs(4);
     Node::start(config, storage, transport, ()).expect("the node starts")
@@ -35,7 +36,7 @@ fn main() {
     let nodes = [1, 2, 3].map(|id| start(id, &network));
     let mut criterion = Criterion::default().configure_from_args();
     criterion.bench_function("transfer of leadership, 3 nodes", |bencher| {
-        // Not timed: all nodes learn of the leader, and apply its entries.
+        // The untimed setup: wait until all nodes know the leader and have applied its entries.
         let settle = || {
             for node in &nodes {
                 let limit = Duration::from_secs(60);
@@ -44,7 +45,7 @@ fn main() {
             }
             nodes[0].leadership().leader.expect("the leader stays").0
         };
-        // Timed: until the former leader knows the next one.
+        // The timed part: transfer leadership, and wait until the old leader knows the new leader.
         let transfer = |leader: u64| {
             let transferred = nodes[leader as usize - 1].transfer_leadership(leader % 3 + 1);
             transferred.expect("the next node wins")

@@ -7,11 +7,11 @@ use crate::failover::scenario::{Failure, Measured, Samples, System};
 use crate::support::statistics::{mean, p99, quantile};
 use crate::support::table::{Table, millis, yes_or_no};
 
-/// The title of the outages.
+/// The title of the outage table.
 pub(super) const OUTAGE_TITLE: &str =
     "OUTAGES, the longest gap between the acknowledged writes of one client; milliseconds";
 
-/// The line below them.
+/// The footnote of the outage table.
 pub(super) const CONDITIONS: &str =
     "  Durable processes, heartbeat 30 ms, election timeouts 150-300 ms, Biglock's default client.";
 
@@ -45,7 +45,7 @@ pub(super) fn outage_cells(biglock: &Samples, etcd: &Samples) -> [String; 7] {
     ]
 }
 
-/// The table of the target `outage`.
+/// Appends the results of the `outage` bench target to `page`. `age` is their age in seconds.
 pub(super) fn outages(page: &mut String, measured: &[Measured], age: u64) -> fmt::Result {
     let table = outage_table();
     writeln!(page, "\n{OUTAGE_TITLE}\n{}", table.heading())?;
@@ -64,7 +64,8 @@ pub(super) fn outages(page: &mut String, measured: &[Measured], age: u64) -> fmt
     writeln!(page, "{CONDITIONS}\n  Measured {age} s ago.")
 }
 
-/// The table of the targets `failover` and `killed_leader`.
+/// Appends the results of the `failover` or `killed_leader` bench target to `page`. `age` is their
+/// age in seconds.
 pub(super) fn elections(page: &mut String, measured: &[Measured], age: u64) -> fmt::Result {
     let table = Table::new("leader", 6)
         .text("store", 7)

@@ -24,14 +24,16 @@ use crate::exit_status;
 use crate::failover::etcd;
 use crate::report::targets::{self, CARGO_CRITERION, Target};
 
-/// The arguments with which the table is printed. cargo adds `--bench`.
+/// The command-line arguments that the overview table supports. With any other argument, criterion
+/// runs directly instead. Cargo itself always passes `--bench`.
 const TABLE: [&str; 4] = ["--bench", "--quick", "--noplot", "-n"];
 
-/// Prints the table. With a filter, with another argument for criterion, or under
-/// `cargo criterion`, it runs the benchmarks that the arguments select.
+/// Measures and prints the overview table. Runs the selected criterion benchmarks directly instead
+/// if the command line has a filter or another criterion argument, or under `cargo criterion`.
 pub fn main(scratch: &Path) -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    // cargo-criterion accepts one connection, so the process of the second row would wait for ever.
+    // The table cannot run under cargo-criterion, which accepts only one connection. Each row runs
+    // in its own process, so the second row would wait forever to connect.
     if prints_table(&arguments) && std::env::var_os(CARGO_CRITERION).is_none() {
         let mut measure = measure::Measurement::start(scratch, &arguments);
         let (out, etcd) = (&mut io::stdout().lock(), etcd::find());

@@ -14,12 +14,12 @@ use crate::support::results::{Commits, Elections, Pair, load};
 use crate::support::statistics::{median, p99};
 use crate::support::table::{Table, micros, number, ratio, yes_or_no};
 
-/// The tables of everything that the bench targets saved under `scratch`.
+/// Formats all results that the bench targets have saved under `scratch` as tables.
 pub fn of(scratch: &Path) -> String {
     tables(scratch, None) + memory_note(scratch)
 }
 
-/// The tables of what was saved within this time.
+/// Like `of`, but formats only the results that were saved at most `time` ago.
 pub fn since(scratch: &Path, time: Duration) -> String {
     tables(scratch, Some(time))
 }
@@ -32,7 +32,8 @@ fn tables(scratch: &Path, max_age: Option<Duration>) -> String {
         + &table(scratch, max_age, "replication", commits)
 }
 
-/// The table of one bench target. `write` gets the results and their age in seconds.
+/// Formats one bench target's saved results, unless they are older than `max_age`. `write` does the
+/// formatting, given the results and their age in seconds.
 fn table<T: DeserializeOwned>(
     scratch: &Path,
     max_age: Option<Duration>,
@@ -50,10 +51,12 @@ fn table<T: DeserializeOwned>(
     }
 }
 
-/// Selects the durable writes that were measured in turn with the elections.
+/// Selects which disk write times are added to an election's lower bound: those of a plain file,
+/// those of `DiskStorage`, or none.
 type Writes = fn(&Elections) -> &[u64];
 
-/// Selects the end (a) or (b).
+/// Selects the point at which an election's timing ends: (a) the candidate is leader, or (b) a
+/// majority knows the leader.
 type End = fn(&Elections) -> &Pair;
 
 const ENDS: [End; 2] = [|one| &one.leader, |one| &one.majority];
@@ -123,7 +126,8 @@ fn election_table(
     Ok(())
 }
 
-/// The columns for one end of an election.
+/// Formats a series of election latencies as four cells: the median, its lower bound, the ratio of
+/// the two, and the paired ratio. The ratios are omitted if the bound is implausible.
 fn end_cells(end: &Pair, writes: &[u64], is_plausible: bool) -> [String; 4] {
     let turns = end.turns(writes);
     let plausible = turns.filter(|_| is_plausible);

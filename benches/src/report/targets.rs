@@ -9,7 +9,7 @@ use crate::support::load::{Load, Ticks};
 use crate::support::stopwatch::now;
 use crate::{commit, election, failover, measures};
 
-/// The variable that makes criterion connect to `cargo criterion`.
+/// The environment variable that makes criterion connect to `cargo criterion`.
 pub(super) const CARGO_CRITERION: &str = "CARGO_CRITERION_PORT";
 
 /// A bench target that uses criterion.
@@ -28,7 +28,7 @@ pub enum Target {
 }
 
 impl Target {
-    /// All of them.
+    /// All bench targets that this module can run.
     pub const ALL: [Target; 5] = [
         Target::Elections,
         Target::Outage,
@@ -38,8 +38,7 @@ impl Target {
     ];
 }
 
-/// Runs the benchmarks of these targets that the arguments select. Prints what was measured as
-/// tables of ratios.
+/// Runs those benchmarks in `targets` that match the command line, then prints their result tables.
 pub fn run(targets: &[Target], scratch: &Path) {
     if failover::child::run_node() {
         return;
@@ -70,14 +69,16 @@ pub fn run(targets: &[Target], scratch: &Path) {
     }
 }
 
-/// Whether criterion finds no benchmark for the arguments. It ends without a message then.
+/// Whether the command line's filter matches no benchmark. Criterion is silent in that case, so
+/// this finds out by running the executable again with `--list`.
 fn selects_nothing() -> bool {
     let Ok(program) = std::env::current_exe() else {
         return false;
     };
     let mut list = Command::new(program);
     list.args(std::env::args().skip(1)).arg("--list");
-    // It fails for arguments that exclude `--list`.
+    // The child fails if another argument conflicts with `--list`. Its empty output then says
+    // nothing about the filter, so check the exit status too.
     let names = list.env_remove(CARGO_CRITERION).output();
     names.is_ok_and(|names| names.status.success() && names.stdout.trim_ascii().is_empty())
 }

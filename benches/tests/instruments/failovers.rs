@@ -14,7 +14,8 @@ use biglock_benches::support::stopwatch::Moment;
 
 use crate::scratch;
 
-/// The other tests start this program again with this name as a filter, and it becomes a node.
+/// The entry point of the node processes. Other tests start a node by re-executing this test binary
+/// with `child_process` as the test filter. In a normal test run, no node starts here.
 #[test]
 fn child_process() {
     let is_child =
@@ -22,7 +23,8 @@ fn child_process() {
     assert_eq!(run_node(), is_child);
 }
 
-/// The second failover needs the node that failed first.
+/// Runs two failovers in a cluster of three. The second can reach a majority only if the first
+/// failed leader has rejoined.
 fn replaces_two_leaders(failure: Failure) {
     let mut rounds = Rounds::start(&Scenario::new(failure, 3), scratch()).expect("a cluster");
     for _ in 0..2 {
@@ -82,7 +84,8 @@ fn follows(change: u64, term: u64, leader: u64) -> Event {
 #[test]
 fn an_election_ends_when_a_majority_without_the_failed_node_knows_the_leader() {
     let (mut history, failed) = (History::new(5), Leader { term: 1, node: 4 });
-    // Two candidates split term 2. Term 3 has one, which loses. One of two wins term 4.
+    // Two candidates split the vote in term 2. Term 3 has a single candidate, which loses. Term 4
+    // has two candidates, and one of them wins. So only term 2 counts as a split vote.
     for (node, term, vote) in [
         (0, 2, 1),
         (1, 2, 2),
@@ -101,7 +104,7 @@ fn an_election_ends_when_a_majority_without_the_failed_node_knows_the_leader() {
     history.add(2, follows(2, 4, 1), Moment(13));
     assert_eq!(history.leader(Some(failed)), None);
     history.add(3, follows(2, 4, 1), Moment(14));
-    // This line is late.
+    // An older event arrives out of order, and must not replace the node's newer leader.
     history.add(3, follows(1, 1, 5), Moment(15));
 
     let election = Election {
@@ -149,7 +152,8 @@ fn the_relay_carries_replies_and_refuses_datagrams_for_a_closed_port() {
     assert_eq!(byte, [2]);
 
     drop(port);
-    // A child process of another test has a copy of the socket for a moment.
+    // Retry until the port is really closed. A child process that another test is spawning can
+    // briefly hold an inherited copy of the socket.
     client
         .set_read_timeout(Some(Duration::from_millis(100)))
         .expect("a timeout");
@@ -176,7 +180,7 @@ fn the_relay_loses_and_reorders_datagrams() {
                 .expect("a timeout");
         }
     }
-    // 50 is seven standard deviations.
+    // About 100 of the 200 datagrams should arrive. The margin of 50 is seven standard deviations.
     assert!((50..150).contains(&arrived.len()), "{}", arrived.len());
     assert!(!arrived.is_sorted());
 }

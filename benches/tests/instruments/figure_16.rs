@@ -21,7 +21,7 @@ fn manual(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// The page with this table in place of its own.
+/// Returns the Markdown `page` with its table replaced by `table`.
 fn with_table(page: &str, table: &str) -> String {
     let is_row = |line: &&str| line.starts_with("| ");
     let before = page.lines().take_while(|line| !is_row(line));
@@ -33,7 +33,7 @@ fn with_table(page: &str, table: &str) -> String {
     lines.map(|line| format!("{line}\n")).collect()
 }
 
-/// The page omits some columns of the printed table.
+/// Removes the columns that the benchmark prints but the manual omits.
 fn shortened(table: &str) -> String {
     let heading = table.lines().next().expect("a heading");
     let shorten = |row: &str| {
@@ -88,8 +88,9 @@ fn an_outage_lasts_at_least_the_rest_of_a_timeout_and_a_broadcast() {
     for _ in 0..100 {
         let outage = crash(conditions(), Duration::from_secs(60), &mut random);
         let lasted = outage.expect("a leader is elected").lasted;
-        // The crash is up to half of the shortest timeout after the heartbeat. Then follow the own
-        // vote, the request, the voters' write, the reply, and the first message of the leader.
+        // The leader crashes at most 50 ms after its heartbeat, so at least 50 ms of the election
+        // timeout remain. Then come the candidate's disk write (2 ms), its request (1), the voters'
+        // disk write (11), their reply (1), and the new leader's first message (1).
         assert!(
             lasted >= Duration::from_millis(50 + 2 + 1 + 11 + 1 + 1),
             "{lasted:?}"
@@ -109,7 +110,8 @@ fn succession_in_order_splits_no_vote_whichever_logs_are_behind() {
     for _ in 0..100 {
         let outage = crash(ordered, Duration::from_secs(60), &mut random).expect("a leader");
         assert_eq!(outage.split_votes, 0);
-        // The first turn, and less than one more.
+        // The first follower campaigns after 100 ms. The election must finish before the second
+        // follower's turn, which is 25 ms later.
         assert!(
             outage.lasted < Duration::from_millis(100 + 25),
             "{outage:?}"

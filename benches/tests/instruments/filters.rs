@@ -1,4 +1,4 @@
-//! Filters that name a topic.
+//! Tests how a topic such as `election` on the command line is expanded into a benchmark filter.
 
 use biglock_benches::support::filter::translate;
 

@@ -1,4 +1,4 @@
-//! The table of `cargo bench`, without a measurement.
+//! Tests the overview table of `cargo bench`, using fixed results instead of real measurements.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use biglock_benches::support::load::{Load, Ticks};
 use biglock_benches::support::results::{Commits, Elections, Pair, save};
 use biglock_benches::support::statistics::Turns;
 
-/// The same results for every row.
+/// A fake `Source` that returns the same results for every row.
 struct Fixed {
     figures: Result<Figures, String>,
     etcd: Result<(), String>,
@@ -63,7 +63,8 @@ const FIGURES: Figures = Figures {
 
 const ROWS: usize = ELECTIONS.rows.len() + COMMITS.rows.len();
 
-/// `etcd` is `None` if it is not installed.
+/// Renders the overview table with `figures` in every row. `etcd` is the outcome of the etcd
+/// measurements, or `None` if etcd is not installed.
 fn table(figures: Result<Figures, String>, etcd: Option<Result<(), String>>) -> String {
     table_under(Load::default(), figures, etcd)
 }
@@ -86,14 +87,14 @@ fn table_under(
 }
 
 fn assert_fits(page: &str) {
-    // cargo prints three more lines.
+    // The output must fit into 40 lines, of which Cargo itself prints three.
     assert!(page.lines().count() <= 37, "{page}");
     for line in page.lines() {
         assert!(line.chars().count() <= 100, "{line}");
     }
 }
 
-/// The words of the line that contains this text.
+/// Returns the first line of `page` that contains `text`, with its whitespace collapsed.
 fn words(page: &str, text: &str) -> String {
     let line = page
         .lines()
@@ -146,7 +147,8 @@ fn elections_and_commits_have_a_floor_and_its_ratio() {
     assert_eq!(page.matches(cells).count(), ROWS, "{page}");
 }
 
-/// [`FIGURES`], except in the rows with this label.
+/// A fake `Source` that returns the given figures for rows with the given label, and [`FIGURES`]
+/// for all other rows.
 struct Except(&'static str, Figures);
 
 impl Source for Except {
@@ -171,7 +173,7 @@ impl Source for Except {
     }
 }
 
-/// Each row without a ratio, and the reason below it.
+/// Returns each table row that shows no ratio, paired with the next line, which gives the reason.
 fn without_ratio(page: &str) -> Vec<(&str, &str)> {
     let rows = page.lines().zip(page.lines().skip(1));
     let rows: Vec<_> = rows.filter(|(_, next)| next.contains("no ratio")).collect();
@@ -183,14 +185,15 @@ fn without_ratio(page: &str) -> Vec<(&str, &str)> {
 
 #[test]
 fn an_implausible_floor_has_a_reason_in_place_of_its_ratio() {
-    // A label may be that of an election and of a commit.
+    // `count` is the number of rows that should lose their ratio. It can be 2, because an election
+    // row and a commit row can have the same label.
     for (label, messages, floor, count, why) in [
         ("3 nodes, durable", 5e5, 4e6, 2, "the median"),
         ("3 nodes, memory", 6e5, 2e6, 2, "more nodes"),
         ("7 nodes, memory, no pre-vote", 6e5, 2e6, 1, "rounds"),
         ("7 nodes, memory", 6e5, 2e6, 0, ""),
         ("3 nodes, memory, no pre-vote", 4e5, 2e6, 0, ""),
-        // Only the disk was slower.
+        // A lower bound that is higher only because of a slower disk write is still plausible.
         ("3 nodes, durable", 5e5, 2.5e6, 0, ""),
     ] {
         let (mut page, mut figures) = (Vec::new(), FIGURES);
@@ -249,7 +252,7 @@ fn the_plot_has_a_line_for_each_measured_row_with_pre_vote() {
 
 #[test]
 fn slow_commits_lower_the_rate() {
-    // As earlier releases saved it.
+    // This JSON is in the format of earlier releases, which had no `messages` field.
     let saved = r#"{"wire": "UDP", "store": "memory", "nodes": 3, "in_flight": 1,
         "at_once": false, "samples": [[1, 1000], [1, 1000], [1, 28000]], "floor": [1, 1, 1]}"#;
     let commits: Commits = serde_json::from_str(saved).expect("a known format");
@@ -371,7 +374,7 @@ fn the_figures_of_a_row_are_medians_of_its_samples() {
     let figures = Figures::of_elections(&many).expect("samples");
     assert_eq!((figures.p99, figures.rejected), (Some(1000.0), 3));
 
-    // The floor of a durable election includes a write.
+    // With durable storage, an election's lower bound includes one disk write.
     elections.raw_write = vec![12; 5];
     let turns = Figures::of_elections(&elections).expect("samples").turns;
     assert_eq!((turns.reference, turns.ratio()), (20.0, 2.0));
@@ -418,7 +421,8 @@ fn the_table_notes_a_busy_machine_and_still_fits() {
 
 #[test]
 fn stolen_time_and_other_programs_make_a_machine_too_busy() {
-    // user, nice, system, idle, iowait, irq, softirq, steal; and utime and cutime of the process.
+    // `machine` holds the `/proc/stat` fields user, nice, system, idle, iowait, irq, softirq and
+    // steal. `own` and `children` are the process's utime and cutime.
     let ticks = |machine: &str, (own, children): (u64, u64)| {
         let process = format!("7 (a) b) R 1 7 7 0 -1 0 5 5 0 0 {own} 33 {children} 44 20 0");
         Ticks::parse(&format!("cpu  {machine} 0 0\ncpu0 1"), &process).expect("ticks")
@@ -437,7 +441,7 @@ fn stolen_time_and_other_programs_make_a_machine_too_busy() {
             (100, 200),
             Some("other programs used 50 % of the CPU time"),
         ),
-        // A run of a few ticks.
+        // A run of only a few clock ticks is too short to justify a warning.
         ("1005 0 0 1000 0 0 0 505", (0, 0), None),
     ] {
         let note = Load::between(begin, ticks(machine, process)).note(&[]);
@@ -448,7 +452,8 @@ fn stolen_time_and_other_programs_make_a_machine_too_busy() {
 
 #[test]
 fn turns_disagree_if_a_slowdown_hit_only_one_side() {
-    // An election takes twice its floor. Both take three times as long in a slow turn.
+    // An election normally takes 200 ns, and its lower bound 100 ns. The first `slow_elections`
+    // elections and the first `slow_floors` lower bounds take three times as long.
     let turns = |count: u64, slow_elections: u64, slow_floors: u64| {
         let times = |time: u64, slow: u64| -> Vec<u64> {
             let time = |turn| if turn < slow { 3 * time } else { time };

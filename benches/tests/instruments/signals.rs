@@ -13,11 +13,12 @@ use tempfile::TempDir;
 
 use crate::scratch;
 
-/// The variable with the folder of the run. Only its process has it.
+/// The environment variable that passes a data directory to the child process. It is set only in
+/// the child, so it also tells a test to act as the benchmark.
 const FOLDER: &str = "BIGLOCK_FOLDER_OF_RUN";
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Runs the current test again, until it prints `ready`.
+/// Re-executes the current test in a child process, and waits until the child prints `ready`.
 fn start_run() -> (Process, Lines, TempDir) {
     let (test, folder) = (
         std::thread::current(),
@@ -31,7 +32,8 @@ fn start_run() -> (Process, Lines, TempDir) {
     (run, output, folder)
 }
 
-/// The cluster, if this process is the run. Its client nearly always waits for a reply.
+/// Starts a cluster if this is the child process that acts as the benchmark, and otherwise returns
+/// `None`. The 20 ms RTT ensures that the client nearly always has a write in flight.
 fn cluster_of_run() -> Option<Rounds> {
     let mut scenario = Scenario::new(Failure::Silent, 3);
     scenario.network.round_trip = Duration::from_millis(20);
@@ -55,7 +57,8 @@ fn a_cancelled_run_ends_even_a_stopped_child() {
     for signal in [Signal::TERM, Signal::INT] {
         let (mut run, output, _folder) = start_run();
         run.signal(signal).expect("a signal");
-        // The stopped child shares this output, which therefore ends only with both.
+        // Wait for the end of the benchmark's output. The suspended `cat` inherited the same pipe,
+        // so the output ends only when both processes have exited.
         output.rest(LIMIT);
         assert_eq!(
             run.wait().expect("a status").signal(),
@@ -70,7 +73,8 @@ fn a_pause_during_a_write_is_measured() {
     const PAUSE: Duration = Duration::from_millis(300);
     if let Some(mut rounds) = cluster_of_run() {
         await_end_of_input();
-        // A lower bound, which holds on any machine.
+        // Assert only a minimum for the measured pause, so that the test also passes on a slow
+        // machine.
         return assert!((0..100).any(|_| {
             rounds.observe(Duration::ZERO).expect("a write");
             rounds.samples().stall > nanos(PAUSE / 3)

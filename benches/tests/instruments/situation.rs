@@ -1,4 +1,4 @@
-//! The benchmark of a user's situation: its arguments, its results and its suggestion.
+//! Tests the `situation` benchmark: its arguments, its results and the timeouts that it suggests.
 
 use std::fs;
 
@@ -176,7 +176,7 @@ fn a_run_with_a_slow_network_and_disk_reports_its_progress_and_writes_both_files
     let read = |name| fs::read_to_string(folder.path().join(name)).expect(name);
     assert!(read("situation.svg").contains(">outage</text>"));
     let json: Value = serde_json::from_str(&read("situation.json")).expect("JSON");
-    // A lower bound, which holds on any machine: two round trips and a sync.
+    // A write takes at least two round trips and one fsync on any machine: 2 × 10 + 15 ms.
     assert!(json["write_ms"]["p50"].as_f64() >= Some(35.0), "{json}");
 }
 

@@ -11,8 +11,8 @@ use super::plot::PLOT;
 /// The file with criterion's output.
 pub(super) const OUTPUT: &str = "overview.txt";
 
-/// The lines that name the files of a run. `criterion` is the directory of its plots, if it drew
-/// any.
+/// Returns lines of text that tell the user where the run's plots and log are, omitting files that
+/// do not exist. `criterion` is criterion's output directory, or `None` if plotting was disabled.
 pub fn existing_files(scratch: &Path, criterion: Option<&Path>) -> String {
     let existing = |path: PathBuf| std::path::absolute(path).ok().filter(|path| path.is_file());
     let mut lines = String::new();
@@ -26,7 +26,8 @@ pub fn existing_files(scratch: &Path, criterion: Option<&Path>) -> String {
     lines
 }
 
-/// The folder that criterion chooses. It does not know cargo's `--target-dir` or `--target`.
+/// Finds criterion's output directory in the same way as criterion does. Like criterion, this
+/// ignores Cargo's `--target-dir` and `--target` flags.
 pub(super) fn criterion_folder() -> PathBuf {
     let of_workspace = || {
         let mut cargo = Command::new(var_os("CARGO")?);

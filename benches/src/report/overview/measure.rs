@@ -24,16 +24,18 @@ use crate::support::stopwatch::now;
 /// How long criterion measures elections and commits, in seconds.
 const SECONDS: &str = "1.5";
 
-/// The failovers of Biglock in a row, and those of etcd, which take longer.
+/// The number of failovers per table row, for Biglock and for etcd. etcd gets fewer, because its
+/// failovers take longer.
 const ROUNDS: &str = "20";
 const ETCD_ROUNDS: &str = "10";
 
-/// The measurement of a table. Saves the samples of all its rows, as a run of the targets does.
+/// Measures the rows of the overview table. It saves their samples in the same files as the
+/// individual bench targets do.
 pub(super) struct Measurement {
     scratch: PathBuf,
     arguments: Vec<String>,
     begin: Ticks,
-    /// What the processes have printed.
+    /// The combined output of the child processes so far.
     output: String,
     elections: Vec<Elections>,
     outages: Vec<Measured>,
@@ -41,10 +43,11 @@ pub(super) struct Measurement {
 }
 
 impl Measurement {
-    /// Begins without samples. The processes get these arguments.
+    /// Starts a new measurement. `arguments` are passed on to the child process of every row.
     pub(super) fn start(scratch: &Path, arguments: &[String]) -> Measurement {
         end_children_on_signal();
-        // If all elections fail, the table must not name the plot of an earlier run.
+        // Delete the previous run's plot. Otherwise, if all election benchmarks fail, the output
+        // would point the user to that stale file.
         let _ = fs::remove_file(scratch.join(PLOT));
         Measurement {
             scratch: scratch.into(),
@@ -57,7 +60,8 @@ impl Measurement {
         }
     }
 
-    /// Runs one of criterion's benchmarks, and returns how long that took.
+    /// Runs one criterion benchmark in a child process, and returns the elapsed time. `extent`
+    /// holds the criterion flags that set the sample count or measurement time.
     fn run(&mut self, benchmark: &str, extent: &[&str]) -> Result<Duration, String> {
         let begin = now();
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
@@ -85,7 +89,7 @@ impl Source for Measurement {
         check_signals()?;
         let is_etcd = matches!(scenario.system, System::Etcd(_));
         let rounds = if is_etcd { ETCD_ROUNDS } else { ROUNDS };
-        // criterion refuses a number of samples together with `--quick`.
+        // Criterion rejects `--sample-size` together with `--quick`.
         let is_quick = self.arguments.iter().any(|argument| argument == "--quick");
         let extent: &[&str] = if is_quick {
             &[]
@@ -126,8 +130,10 @@ impl Source for Measurement {
     }
 }
 
-/// Loads the samples that a process saved within this time, and adds them to those of the earlier
-/// processes in the same file.
+/// Loads the result that a child process has just saved for `target`, appends it to `all`, and
+/// returns it. A file older than `time`, the child's running time, is rejected as stale.
+///
+/// Each child overwrites the file with only its own result, so this writes `all` back to the file.
 fn keep<'a, T: Serialize + DeserializeOwned>(
     scratch: &Path,
     target: &str,

@@ -17,21 +17,22 @@ use crate::support::results::{Commits, Elections};
 use crate::support::statistics::{Turns, median, p99};
 use crate::support::table::{Table, micros, ratio, shortened};
 
-/// The figures of a row, in nanoseconds.
+/// The results for one election or commit row. All times are in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Figures {
-    /// The samples beside their lower bound.
+    /// The median latency, the median lower bound, and their ratios.
     pub turns: Turns,
-    /// The time that 99 % of the samples do not exceed, if there are enough.
+    /// The p99 latency, or `None` if there are too few samples.
     pub p99: Option<f64>,
-    /// The lower bound without its durable write.
+    /// The part of the lower bound that is spent on messages, excluding the disk write.
     pub messages: f64,
-    /// The number of invalid samples, which were repeated.
+    /// The number of invalid elections that were discarded and retried.
     pub rejected: usize,
 }
 
 impl Figures {
-    /// Of elections, until a majority knows the leader. `None` without samples.
+    /// Summarises election latency, measured until a majority knows the leader. Returns `None` if
+    /// there are no samples.
     pub fn of_elections(measured: &Elections) -> Option<Figures> {
         Some(Figures {
             turns: measured.majority.turns(&measured.raw_write)?,
@@ -41,7 +42,8 @@ impl Figures {
         })
     }
 
-    /// Of commits with one command in flight. `None` without samples.
+    /// Summarises commit latency with one command in flight. Returns `None` if there are no
+    /// samples.
     pub fn of_commits(measured: &Commits) -> Option<Figures> {
         let each = |&(commands, nanos): &(u64, u64)| nanos / commands.max(1);
         let times: Vec<u64> = measured.samples.iter().map(each).collect();
@@ -80,27 +82,28 @@ impl Figures {
 
 /// Measures the rows of the table.
 pub trait Source {
-    /// The outages in a scenario.
+    /// Measures the client outages in a failover scenario.
     ///
     /// # Errors
-    /// Why they could not be measured.
+    /// Returns the reason if the measurement failed.
     fn outages(&mut self, scenario: &Scenario) -> Result<Samples, String>;
 
-    /// A row of elections or commits.
+    /// Measures one row of election or commit latency.
     ///
     /// # Errors
-    /// Why it could not be measured.
+    /// Returns the reason if the measurement failed.
     fn row(&mut self, row: &Row) -> Result<Figures, String>;
 
-    /// The lines about the files of the run, and about their disk.
+    /// Returns text that lists the run's output files, plus a warning if the target directory is
+    /// not on a real disk.
     fn files(&self) -> String;
 
     /// The load of the machine during all rows so far.
     fn load(&self) -> Load;
 }
 
-/// Prints the table, in parts as they are measured. `etcd` is that program, if installed. Returns
-/// the number of measurements that failed.
+/// Measures the overview table, and prints its rows as the results arrive. `etcd` is the path of
+/// the etcd binary, if installed. Returns the number of measurements that failed.
 ///
 /// # Errors
 /// If `out` can't be written.
@@ -125,7 +128,7 @@ pub fn print(
     Ok(ELECTIONS.rows.len() + COMMITS.rows.len() - rows.len() + failed_outages)
 }
 
-/// Returns the turns of the rows that were measured.
+/// Measures and prints one section of the table. Returns the statistics of each row that succeeded.
 fn section(
     out: &mut impl Write,
     section: &Section,
@@ -142,7 +145,8 @@ fn section(
         table.heading()
     )?;
     let mut measured = Vec::new();
-    // A floor is compared with those of later rows, so all rows of a storage are measured first.
+    // Measure all rows with the same storage before printing any of them, because each row's lower
+    // bound is checked for plausibility against the bounds of the others.
     for rows in section.rows.chunk_by(|one, next| one.store == next.store) {
         let results: Vec<_> = rows.iter().map(|row| (row, source.row(row))).collect();
         let bounds: Vec<Bound> = results
@@ -174,7 +178,7 @@ fn section(
     Ok(measured)
 }
 
-/// Returns the number of measurements that failed.
+/// Measures and prints the outage section. Returns the number of measurements that failed.
 fn outages(
     out: &mut impl Write,
     etcd: Option<&Path>,
@@ -199,7 +203,8 @@ fn outages(
                     "{}",
                     table.note(&label, &format!("not measured: {why}"))
                 )?;
-                // A system without signals leaves these rows out.
+                // Outages cannot be measured without Unix signals. On such a platform, a missing
+                // row does not count as a failure.
                 failed += usize::from(check_signals().is_ok());
                 continue;
             }
@@ -217,7 +222,8 @@ fn outages(
     Ok(failed)
 }
 
-/// Why a process failed, from its output: the message of a panic, or else the last line.
+/// Extracts the reason for a process's failure from its output: the panic message if there is one,
+/// and otherwise the last line.
 pub fn reason(output: &str) -> Option<&str> {
     let mut lines = output
         .lines()

@@ -6,7 +6,8 @@ use crate::support::results::Elections;
 /// The name of the file.
 pub(super) const PLOT: &str = "elections.svg";
 
-/// Draws the elections with pre-vote, which is the default, as SVG.
+/// Plots the distribution of election latency as SVG. Only configurations with pre-vote (the
+/// default setting) are included.
 pub fn election_plot(measured: &[Elections]) -> String {
     let is_drawn = |row: &&Elections| row.pre_vote && !row.majority.measured.is_empty();
     let line = |row: &Elections| {

@@ -3,12 +3,12 @@
 use crate::support::nodes::Store;
 use crate::{commit, election};
 
-/// A part of the table, whose rows have the same kind of lower bound.
+/// A section of the overview table. All its rows use the same kind of lower bound.
 #[derive(Clone, Copy, Debug)]
 pub struct Section {
-    /// What is measured, from where to where.
+    /// The heading, which says what is measured, and when the timing starts and ends.
     pub title: &'static str,
-    /// What the lower bound is.
+    /// A description of the lower bound, for the section's footnote.
     pub floor: &'static str,
     /// The rows.
     pub rows: &'static [Row],
@@ -25,7 +25,7 @@ pub struct Row {
     pub kind: Kind,
 }
 
-/// What a row measures. All of them use UDP on loopback.
+/// What a row measures. Every row uses UDP on loopback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// An election.
@@ -37,7 +37,7 @@ pub enum Kind {
     Commit,
 }
 
-/// The part above the outages.
+/// The section on election latency, which is printed first.
 pub const ELECTIONS: Section = Section {
     title: "ELECTIONS, from the election timeout until a majority knows the leader",
     floor: "the sequential sends and receives",
@@ -54,7 +54,7 @@ pub const ELECTIONS: Section = Section {
     ],
 };
 
-/// The part below the outages.
+/// The section on commit latency, which is printed last.
 pub const COMMITS: Section = Section {
     title: "COMMITS, one command in flight, from the proposal until its reply",
     floor: "one network round trip",
@@ -73,7 +73,7 @@ const fn row(nodes: usize, store: Store, kind: Kind) -> Row {
 }
 
 impl Row {
-    /// The first column.
+    /// The row's label, shown in the first column.
     pub fn label(&self) -> String {
         let suffix = if self.kind == NO_PRE_VOTE {
             ", no pre-vote"
@@ -83,7 +83,7 @@ impl Row {
         format!("{} nodes, {}{suffix}", self.nodes, self.store)
     }
 
-    /// The name of criterion's benchmark.
+    /// The name of the criterion benchmark that measures this row.
     pub fn benchmark(&self) -> String {
         let Row { nodes, store, kind } = *self;
         match kind {
