@@ -104,7 +104,7 @@ fn words(page: &str, text: &str) -> String {
 }
 
 #[test]
-fn elections_come_first_with_durable_ones_then_outages_and_commits() {
+fn the_table_lists_elections_then_outages_then_commits() {
     let page = table(Ok(FIGURES), Some(Ok(())));
     let parts = ["ELECTIONS", "7 nodes, durable", "OUTAGES", "COMMITS"];
     assert!(parts.map(|part| page.find(part).expect(part)).is_sorted());
@@ -112,7 +112,7 @@ fn elections_come_first_with_durable_ones_then_outages_and_commits() {
 }
 
 #[test]
-fn the_outages_stand_beside_those_of_etcd() {
+fn an_outage_row_shows_both_biglock_and_etcd() {
     let page = table(Ok(FIGURES), Some(Ok(())));
     assert_eq!(
         words(&page, "silent, 5"),
@@ -451,7 +451,7 @@ fn stolen_time_and_other_programs_make_a_machine_too_busy() {
 }
 
 #[test]
-fn turns_disagree_if_a_slowdown_hit_only_one_side() {
+fn the_ratios_disagree_if_a_slowdown_hits_the_two_series_unequally() {
     // An election normally takes 200 ns, and its lower bound 100 ns. The first `slow_elections`
     // elections and the first `slow_floors` lower bounds take three times as long.
     let turns = |count: u64, slow_elections: u64, slow_floors: u64| {

@@ -181,7 +181,7 @@ fn a_run_with_a_slow_network_and_disk_reports_its_progress_and_writes_both_files
 }
 
 #[test]
-fn the_switches_of_a_node_reach_linked_nodes_and_programs() {
+fn boolean_options_reach_both_the_config_and_the_node_flags() {
     for (line, switches) in [
         ("--pre-vote true", (true, true)),
         ("--pre-vote false", (false, true)),
@@ -206,7 +206,7 @@ fn a_run_without_a_leader_still_suggests_longer_timeouts() {
 
 #[test]
 #[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
-fn several_writers_of_long_values_precede_a_failure() {
+fn a_run_with_a_custom_workload_also_measures_a_failover() {
     let line =
         "--failure killed --rounds 1 --seconds 1 --round-trip-ms 10 --writers 3 --bytes 4000";
     let folder = TempDir::new_in(scratch()).expect("a folder");
