@@ -52,20 +52,20 @@ use crate::checker;
 use crate::harness::Run;
 use crate::history::Event;
 
-/// The election timeout of every model. It is fixed, because time passes only when a thread moves
-/// the clock.
+/// The election timeout in the models. It need not be randomised, because time passes only when a
+/// model's thread advances the clock.
 pub const TIMEOUT: Duration = Duration::from_millis(100);
 /// The time of the first election deadline.
 pub const DEADLINE: Time = Time::from_millis(100);
-/// The time at which a candidate that started at [`DEADLINE`] repeats its requests.
+/// The time by which a candidate that started at [`DEADLINE`] is due to resend its vote requests.
 pub const ASK_AGAIN: Time = Time::from_millis(150);
-/// The time at which a campaign that started at [`DEADLINE`] ends.
+/// The time at which a campaign that started at [`DEADLINE`] times out.
 pub const NEXT_DEADLINE: Time = Time::from_millis(200);
 
-/// The largest message of a model's wire.
+/// The maximum message payload of the fake network, in bytes.
 const MAX_PAYLOAD: usize = 4096;
 
-/// One execution.
+/// A model's handle to one execution. It creates nodes and threads, and records what they do.
 #[derive(Clone)]
 pub struct World {
     pub(crate) run: Arc<Run>,
@@ -75,18 +75,19 @@ pub struct World {
 /// How the messages of a node are delivered.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Wire {
-    /// They are dropped. The model creates the messages that arrive.
+    /// Outgoing messages are dropped. The model itself creates all incoming messages.
     Nowhere,
-    /// A simulated node 2 replies to each request immediately, like a follower with an instant
-    /// disk. The sending thread runs the handler of the reply. Other nodes do not reply.
+    /// A simulated node 2 replies to each AppendEntries immediately, like a follower whose writes
+    /// take no time. The thread that sent the request also handles the reply. Other nodes do not
+    /// reply.
     Answered,
-    /// The sending thread runs the receiver's handler, as in a remote procedure call, so no message
-    /// waits. Messages that are sent before the threads start are held, and one of the threads
-    /// [delivers](World::held) them.
+    /// The sending thread calls the receiving node's handler directly, so messages are never
+    /// queued. The exception is a message sent before the model's threads start: it is
+    /// [held](World::held) until one of those threads delivers it.
     Direct,
 }
 
-/// Builds one node.
+/// A builder for the settings and initial disk contents of a node in a model.
 pub struct NodeSpec {
     id: u64,
     members: u64,
@@ -106,7 +107,7 @@ pub struct NodeSpec {
 }
 
 impl NodeSpec {
-    /// Node `id` of nodes 1 to `members`, without pre-vote and check-quorum.
+    /// Describes node `id` in a cluster of nodes `1..=members`. Pre-vote and check-quorum are off.
     pub fn new(id: u64, members: u64) -> NodeSpec {
         NodeSpec {
             id,
@@ -127,50 +128,50 @@ impl NodeSpec {
         }
     }
 
-    /// With a disk on which every write fails.
+    /// Makes every disk write fail.
     pub fn failing(mut self) -> NodeSpec {
         self.failing = true;
         self
     }
 
-    /// With its first election deadline at this time. Later deadlines are [`TIMEOUT`] after they
-    /// are drawn.
+    /// Sets the node's first election deadline. Each later deadline is [`TIMEOUT`] after the
+    /// election timer is reset.
     pub fn first_deadline(mut self, at: Time) -> NodeSpec {
         self.started = Time::ZERO + at.since(DEADLINE);
         self
     }
 
-    /// With pre-vote.
+    /// Enables pre-vote.
     pub fn pre_vote(mut self) -> NodeSpec {
         self.pre_vote = true;
         self
     }
 
-    /// With check-quorum.
+    /// Enables check-quorum.
     pub fn check_quorum(mut self) -> NodeSpec {
         self.check_quorum = true;
         self
     }
 
-    /// With a transport that can find out whether the process of the leader has ended.
+    /// Enables the failure detector, which probes whether the leader's process has exited.
     pub fn checks_leader(mut self) -> NodeSpec {
         self.checks_leader = true;
         self
     }
 
-    /// With succession in order.
+    /// Enables ordered succession: when the leader fails, followers campaign in node ID order.
     pub fn ordered(mut self) -> NodeSpec {
         self.ordered = true;
         self
     }
 
-    /// With this kind of wire.
+    /// Sets how the node's messages are delivered.
     pub fn wire(mut self, wire: Wire) -> NodeSpec {
         self.wire = wire;
         self
     }
 
-    /// With this term and vote on its disk.
+    /// Starts the node with this term and vote on its disk.
     pub fn hard_state(self, term: u64, voted_for: Option<u64>) -> NodeSpec {
         let hard_state = HardState {
             term: Term(term),
@@ -179,7 +180,7 @@ impl NodeSpec {
         self.disk(Stored::new(hard_state))
     }
 
-    /// With this term, no vote in it, and these entries on its disk.
+    /// Starts the node with this term and these log entries on its disk, and no vote.
     pub fn stored(self, term: u64, entries: Vec<Entry>) -> NodeSpec {
         let hard_state = HardState {
             term: Term(term),
@@ -188,22 +189,22 @@ impl NodeSpec {
         self.disk(Stored::new(hard_state).with_entries(entries))
     }
 
-    /// With this on its disk.
+    /// Sets the initial contents of the node's disk.
     pub fn disk(mut self, stored: Stored) -> NodeSpec {
         self.disk = stored;
         self
     }
 
-    /// With snapshots in these files. The snapshot thread and the transfer thread write them, if
-    /// the model has these threads.
+    /// Stores the node's snapshots in these fake files. The files are written only if the model
+    /// runs the node's snapshot thread or transfer thread.
     pub fn snapshot_files(mut self, files: &SnapshotFiles) -> NodeSpec {
         self.files = Some(files.clone());
         self
     }
 
-    /// With an instant disk and an instant state machine: the thread that has something to write or
-    /// to apply does it itself. Otherwise, the disk thread writes entries and the apply thread
-    /// applies them, if the model has these threads.
+    /// Marks both the disk and the state machine as *instant*: whichever thread has entries to
+    /// write or apply does that work inline. By default, the work is left to the disk and apply
+    /// threads, and happens only if the model runs them.
     pub fn instant(self) -> NodeSpec {
         NodeSpec {
             instant_state: true,
@@ -211,19 +212,20 @@ impl NodeSpec {
         }
     }
 
-    /// With an instant disk, but without an instant state machine.
+    /// Lets whichever thread has entries to write do so inline, instead of the disk thread. This
+    /// does not change which thread applies them.
     pub fn instant_disk(mut self) -> NodeSpec {
         self.instant_disk = true;
         self
     }
 
-    /// With this state machine instead of a simulated one.
+    /// Uses this state machine instead of the default fake.
     pub fn machine(mut self, machine: impl StateMachine + 'static) -> NodeSpec {
         self.machine = Some(Box::new(machine));
         self
     }
 
-    /// With this many entries kept in memory behind a snapshot.
+    /// Sets how many entries stay in memory although a snapshot covers them.
     pub fn keep_entries(mut self, many: u64) -> NodeSpec {
         self.keep_entries = many;
         self
@@ -238,27 +240,28 @@ impl World {
         }
     }
 
-    /// This execution, for a model that observes its locks itself.
+    /// The harness's state for this execution. A model needs it to record the events of locks that
+    /// were not created through this `World`.
     #[doc(hidden)]
     pub fn run(&self) -> &Arc<Run> {
         &self.run
     }
 
-    /// Notes that this execution has reached a goal. The model must reach each goal in at least one
-    /// execution.
+    /// Records that this execution has reached a goal (a reachability assertion). The model fails
+    /// unless each of its declared goals is reached in at least one execution.
     pub fn reached(&self, goal: &'static str) {
         self.run.reached(goal);
     }
 
-    /// Returns one of `options`. Each of them is searched separately.
+    /// Returns one of `options`. The harness repeats the search for each option.
     pub fn choose<T>(&self, options: impl IntoIterator<Item = T>) -> T {
         let mut options: Vec<T> = options.into_iter().collect();
         let pick = self.run.choose(options.len());
         options.swap_remove(pick)
     }
 
-    /// Creates a node with a disk and a network that record each access. No thread runs it yet. Its
-    /// clock is at zero.
+    /// Creates a node on a fake disk and network, which record every access. The node's clock
+    /// starts at zero, and none of its threads are started.
     pub fn node(&self, spec: NodeSpec) -> Arc<NodeThreads> {
         let mut config = Config::new(spec.id, 1..=spec.members);
         config.pre_vote = spec.pre_vote;
@@ -338,8 +341,8 @@ impl World {
         engine
     }
 
-    /// A vote of node `voter`, which is not in the model. It is recorded as given, so a candidate
-    /// may count it.
+    /// Returns a reply in which `voter`, a node that the model does not run, grants its vote. Also
+    /// tells the specification that the vote was cast, so that `candidate` may count it.
     pub fn vote(&self, voter: u64, term: u64, candidate: u64) -> Message {
         let (of, by, to) = (Term(term), NodeId(voter), NodeId(candidate));
         {
@@ -351,7 +354,8 @@ impl World {
         message(voter, candidate, term, Body::VoteReply { answer })
     }
 
-    /// A message of a node that is not in the model. The specification accepts its content as true.
+    /// Returns `message` unchanged. If the model does not run its sender, first tells the
+    /// specification to take the message's claims as true.
     pub fn assume_sent(&self, message: Message) -> Message {
         if self.run.engine(message.from).is_none() {
             self.facts().invariants.cluster.assume(&message);
@@ -359,8 +363,8 @@ impl World {
         message
     }
 
-    /// Names the message that `thread` handles in its current critical section, for the diagram:
-    /// for example `VoteReply, term 1, from server 3`.
+    /// Labels the current critical section of `thread` in the diagram with the message that it
+    /// handles, for example `VoteReply, term 1, from server 3`.
     pub fn receives(&self, thread: &'static str, message: impl Into<String>) {
         let text = message.into();
         self.run.record(Event::Receives { thread, text });
@@ -383,16 +387,17 @@ impl World {
         facts.disks[&id].clone()
     }
 
-    /// Restarts the machine of this node with a new node, which reads the disk.
+    /// Restarts a node: creates a new instance from `spec` and the current contents of its disk.
     pub fn restart(&self, spec: NodeSpec) -> Arc<NodeThreads> {
         let id = NodeId(spec.id);
         let mut facts = self.facts();
         let disk = facts.disks[&id].clone();
-        // The node must keep what its messages contained. All of that was on the disk, so it may
-        // restart with less than it had in memory.
+        // Reset the checks' record of the node's in-memory state, which a crash may lose. The node
+        // need only keep what it promised in messages, and that was on disk before it sent them.
         facts.roles.remove(&id);
         facts.invariants.restart(id);
-        // The crashed instance stays dead, because its disk and network belong to an earlier boot.
+        // Increment the boot count, so that the fake disk and network keep rejecting the old
+        // instance once the crashed flag is cleared.
         *facts.boots.entry(id).or_default() += 1;
         facts.crashed.remove(&id);
         drop(facts);
@@ -404,8 +409,8 @@ impl World {
         self.facts().invariants.cluster.leader_of(Term(term))
     }
 
-    /// Records that node `leader`, which is not in the model, was elected in `term` with its own
-    /// vote and that of `voter`.
+    /// Tells the specification that `leader`, a node that the model does not run, won `term` with
+    /// its own vote and the vote of `voter`.
     pub fn elected(&self, leader: u64, term: u64, voter: u64) {
         let mut facts = self.facts();
         for id in [leader, voter] {
@@ -424,7 +429,7 @@ impl World {
             .assume_leader(Term(term), NodeId(leader), &none_known, 0);
     }
 
-    /// The candidate to which a node sent its vote of `term`.
+    /// The candidate that `voter` voted for in `term`, according to the messages sent so far.
     pub fn vote_of(&self, voter: u64, term: u64) -> Option<NodeId> {
         self.facts()
             .votes
@@ -432,18 +437,18 @@ impl World {
             .copied()
     }
 
-    /// The last entry that a node acknowledged to the leader of `term`.
+    /// The highest log index that `node` has acknowledged to the leader of `term`.
     pub fn acked_index(&self, node: u64, term: u64) -> u64 {
         let acked = &self.facts().acked;
         acked.get(&(Term(term), NodeId(node))).copied().unwrap_or(0)
     }
 
-    /// The number of writes of a node.
+    /// The number of disk writes that `node` has made.
     pub fn writes(&self, node: u64) -> u64 {
         self.facts().writes.get(&NodeId(node)).copied().unwrap_or(0)
     }
 
-    /// The number of heartbeats that a node sent.
+    /// The number of AppendEntries, with or without entries, that `node` has sent.
     pub fn heartbeats(&self, node: u64) -> u64 {
         self.facts()
             .heartbeats
@@ -452,7 +457,7 @@ impl World {
             .unwrap_or(0)
     }
 
-    /// The number of replies to heartbeats that were sent to a node.
+    /// The number of AppendEntries replies that have been sent to `node`.
     pub fn answers(&self, node: u64) -> u64 {
         self.facts()
             .answers
@@ -461,13 +466,13 @@ impl World {
             .unwrap_or(0)
     }
 
-    /// The number of chunks of snapshot files that a node sent.
+    /// The number of snapshot chunks that `node` has sent from its snapshot files.
     pub fn chunks(&self, node: u64) -> u64 {
         let files = &self.facts().files;
         files.get(&NodeId(node)).map_or(0, |(_, sent)| *sent)
     }
 
-    /// The number of the latest attempt in which a node requested pre-votes.
+    /// The attempt number in the latest pre-vote request that `node` has sent.
     pub fn attempt_of(&self, node: u64) -> u64 {
         self.facts().attempts[&NodeId(node)]
     }
@@ -484,19 +489,20 @@ impl World {
         self.facts().cut.extend([(a, b), (b, a)]);
     }
 
-    /// Delivers the messages between all nodes again.
+    /// Heals all network partitions.
     pub fn mend(&self) {
         self.facts().cut.clear();
     }
 
-    /// The messages that this node sent before the threads started, which are in transit now.
+    /// Removes and returns the messages from node `from` that the fake network has queued, such as
+    /// those sent before the model's threads started. The caller decides when to deliver them.
     pub fn held(&self, from: u64) -> Vec<Message> {
         let held = &mut self.facts().held;
         held.extract_if(.., |message| message.from == NodeId(from))
             .collect()
     }
 
-    /// Delivers a message that was in transit: the thread runs the receiver's handler.
+    /// Delivers `message` by running the receiving node's handler on the current thread.
     pub fn deliver(&self, outside: &mut Outside, message: Message) {
         if let Some(receiver) = self.run.engine(message.to) {
             receiver.receive(outside, message);
@@ -508,8 +514,8 @@ impl World {
         self.facts().disks[&NodeId(node)].clone()
     }
 
-    /// A leader that is not in the model, and was [elected](World::elected), sends entries. The
-    /// first one follows `prev`.
+    /// Builds an AppendEntries whose entries follow `prev`. The sender is a leader that the model
+    /// does not run, and must have been declared as [elected](World::elected).
     pub fn append(
         &self,
         (from, to, term): (u64, u64, u64),
@@ -527,8 +533,9 @@ impl World {
         self.assume_sent(message(from, to, term, body))
     }
 
-    /// A leader that is not in the model, and was [elected](World::elected), sends a snapshot in
-    /// one message. It has the state after these commands, each with its index.
+    /// Builds an InstallSnapshot that carries a whole snapshot: the state after applying
+    /// `commands`, which are given as (log index, command). The sender is a leader that the model
+    /// does not run, and must have been declared as [elected](World::elected).
     pub fn snapshot(
         &self,
         (from, to, term): (u64, u64, u64),
@@ -571,19 +578,20 @@ impl World {
         ))
     }
 
-    /// A node that is not in the model acknowledges the log of the leader of `term` up to `index`.
-    /// This is recorded, so the leader may count it.
+    /// Builds a reply in which `from`, a node that the model does not run, acknowledges the
+    /// leader's log up to `index`. Also tells the specification, so that the leader may count the
+    /// ack towards a commit.
     pub fn acknowledged(&self, from: u64, to: u64, term: u64, index: u64) -> Message {
         self.facts().acknowledge(Term(term), NodeId(from), index);
         let (beat, answer) = (HeartbeatRound::default(), AppendResult::Matched(index));
         self.assume_sent(message(from, to, term, Body::AppendReply { beat, answer }))
     }
 
-    /// Proposes a command, which must be unique. Checks the result that the proposer gets.
-    /// [`World::assert_all_decided`] checks that there is one.
+    /// Proposes `command`, which must be unique, with a callback that checks its result. Call
+    /// [`World::assert_all_decided`] at the end to check that a result arrived at all.
     ///
     /// # Errors
-    /// If the proposal is refused. Then there is no result.
+    /// If the node refuses the proposal. No result is expected in that case.
     pub fn propose(
         &self,
         node: &NodeThreads,
@@ -602,7 +610,7 @@ impl World {
     /// Like [`World::propose`], but `who` receives the result and must call [`World::decided`].
     ///
     /// # Errors
-    /// If the proposal is refused. Then there is no result.
+    /// If the node refuses the proposal. No result is expected in that case.
     pub fn propose_then(
         &self,
         node: &NodeThreads,
@@ -635,17 +643,17 @@ impl World {
         );
     }
 
-    /// Records that a leader that is not in the model has committed everything up to `index`. Every
-    /// read that begins from now on must include it.
+    /// Records that another leader, which the model does not run, has committed up to `index`.
+    /// Every read that begins from now on must see those entries.
     pub fn committed_elsewhere(&self, index: u64) {
         self.facts().fresh = index;
     }
 
-    /// Begins a read and waits for it. If it is served, it must include everything that was
-    /// committed when it began.
+    /// Performs a linearizable read, and asserts that the node has applied every entry that was
+    /// committed before the read began.
     ///
     /// # Errors
-    /// If it is not served.
+    /// If the node refuses the read or cannot complete it.
     pub fn read(&self, node: &NodeThreads, outside: &mut Outside) -> Result<(), ReadError> {
         let (who, awaited) = Responder::promise();
         let needed = self.facts().known_committed();
@@ -656,32 +664,34 @@ impl World {
         Ok(())
     }
 
-    /// The number of times that a node ran this command.
+    /// The number of times that `node` has applied `command`.
     pub fn ran(&self, node: u64, command: &'static str) -> u64 {
         let command = Bytes::from_static(command.as_bytes());
         let ran = &self.facts().ran;
         ran.get(&(NodeId(node), command)).copied().unwrap_or(0)
     }
 
-    /// Registers a thread of the model: `body` runs after the start barrier opens.
+    /// Registers a thread. The harness starts all registered threads together, once the model's
+    /// body has returned.
     pub fn thread(&self, name: &'static str, body: impl FnOnce(&mut Outside) + Send + 'static) {
         self.run.thread(name, Box::new(body));
     }
 
-    /// Runs the threads that the body has spawned, one after the other, until each of them waits.
-    /// Call it before [`World::explore`].
+    /// Lets each thread that the model has spawned itself run until it blocks, in one fixed order.
+    /// Call this before [`World::explore`].
     pub fn settle(&self) {
         self.run.open();
         checker::yield_now();
     }
 
-    /// Explores every interleaving from here on. For models whose body spawns its threads itself.
+    /// Makes loom explore every interleaving from here on. Needed only in a model that spawns its
+    /// own threads (`Start::Free`).
     pub fn explore(&self) {
         self.run.open();
         checker::explore();
     }
 
-    /// Registers a check that the last thread runs when it ends.
+    /// Registers the model's final assertions, which run after all its threads have finished.
     pub fn finally(&self, check: impl FnOnce() + Send + 'static) {
         self.run.finally(Box::new(check));
     }

@@ -12,27 +12,30 @@ use super::started::{Due, HEARTBEAT, Host, THREADS};
 use super::{TIMEOUT, World};
 use crate::checker;
 
-/// More turns than any event causes.
+/// The maximum number of steps (loop iterations and deliveries) without the clock advancing. No
+/// event causes this much work, so reaching the limit indicates a livelock.
 const MAX_TURNS: usize = 500;
 
-/// The local variables of a node's loops.
+/// The state that a real node's threads keep in local variables between loop iterations.
 #[derive(Default)]
 pub(crate) struct Loops {
     ballot: Option<Ballot>,
     open: OpenSnapshots,
-    /// The threads whose turn another thread of the model takes.
+    /// The node threads that `Cluster` must skip, because one of the model's threads will run their
+    /// next loop iteration.
     reserved: Vec<&'static str>,
 }
 
 impl Loops {
-    /// The thread that has work first, and from when on.
+    /// Returns the earliest time at which one of the node's threads has work, and that thread's
+    /// name.
     pub(crate) fn next_turn(&self, due: Due) -> (Time, &'static str) {
         let times = self.times(due).map(|time| time.unwrap_or(Time::NEVER));
         let first = times.into_iter().zip(THREADS).min();
         first.expect("a node has threads")
     }
 
-    /// From when on each of the [`THREADS`] has work.
+    /// The time at which each of the [`THREADS`] next has work, if any.
     fn times(&self, mut due: Due) -> [Option<Time>; 6] {
         if self.ballot.is_some() {
             due.threads[0] = due.counting;
@@ -40,7 +43,8 @@ impl Loops {
         due.threads
     }
 
-    /// One iteration of this thread. It waits for work, or until the node stops.
+    /// Runs one loop iteration of the node thread named `thread`. Blocks until that thread has work
+    /// or the node stops.
     pub(crate) fn turn(&mut self, thread: &'static str, node: &NodeThreads) {
         let outside = &mut Outside::claim(thread);
         let _stopped = match thread {
@@ -56,7 +60,7 @@ impl Loops {
     }
 }
 
-/// One node, and what surrounds it.
+/// A node of the cluster, with its fake environment and the state of its threads' loops.
 #[derive(Clone)]
 pub(crate) struct Member {
     pub(crate) id: u64,
@@ -82,18 +86,20 @@ impl Member {
         }
     }
 
-    /// Leaves the next turn of this thread to the caller.
+    /// Stops the cluster from running the node thread named `thread`, so that the caller can run
+    /// that thread's next loop iteration itself.
     pub(crate) fn reserve(&self, thread: &'static str) {
         self.loops().reserved.push(thread);
     }
 
-    /// Whether the next turn of this thread is reserved.
+    /// Whether the next loop iteration of `thread` has been claimed with `reserve`.
     pub(crate) fn is_reserved(&self, thread: &'static str) -> bool {
         self.loops().reserved.contains(&thread)
     }
 
-    /// Takes a turn of this thread, and ends its reservation. Other threads may take turns
-    /// meanwhile.
+    /// Runs one loop iteration of the node thread named `thread`, and undoes any `reserve` call for
+    /// it. `loops` is not locked during the iteration, so the node's other threads can run
+    /// concurrently.
     pub(crate) fn turn(&self, thread: &'static str) {
         let exchange = |own: &mut Loops| match thread {
             "election" => std::mem::swap(&mut own.ballot, &mut self.loops().ballot),
@@ -107,30 +113,30 @@ impl Member {
         self.release(thread);
     }
 
-    /// Ends the reservation of this thread, so that the cluster takes its turns again.
+    /// Undoes `reserve`, so that the cluster runs the node thread named `thread` again.
     pub(crate) fn release(&self, thread: &'static str) {
         self.loops().reserved.retain(|other| *other != thread);
     }
 
-    /// Delivers these messages together, as the UDP transport does.
+    /// Delivers these messages as one batch, as the UDP transport does.
     pub(crate) fn deliver(&self, batch: Vec<Message>) {
         let inbox = Inbox::new(self.threads.clone());
         let dropped = inbox.deliver_unproven(&mut Outside::claim("receiver"), batch);
         assert_eq!(dropped, (0, None), "a message of a correct node is dropped");
     }
 
-    /// Answers its question about a process that has ended.
+    /// Tells the node's failure detector that the process probed by `check` has exited.
     pub(crate) fn report_end(&self, check: ProcessCheck) {
         let outside = &mut Outside::claim("process checks");
         Inbox::new(self.threads.clone()).process_ended(outside, check);
     }
 
-    /// The time of its clock.
+    /// The current time on the node's clock.
     pub(crate) fn now(&self) -> Time {
         self.threads.monitor().clock().now()
     }
 
-    /// Moves its clock.
+    /// Advances the node's clock.
     pub(crate) fn tick(&self, by: Duration) {
         let outside = &mut Outside::claim("time");
         self.threads.monitor().tick(outside, self.now() + by);
@@ -153,27 +159,31 @@ impl Member {
 pub(crate) struct Cluster {
     pub(crate) world: World,
     pub(crate) members: Vec<Member>,
-    /// A node and a thread of it whose turns another thread of the model takes.
+    /// A node thread that the cluster never runs, because the model runs it as a separate loom
+    /// thread. Given as (node ID, thread name).
     pub(crate) apart: Option<(u64, &'static str)>,
-    /// A node whose messages are not delivered, and those messages.
+    /// If set, messages to this node are collected in the vector instead of being delivered.
     pub(crate) withheld: Option<(NodeId, Vec<Message>)>,
-    /// A node whose messages, in both directions, overtake all others.
+    /// If set, messages to and from this node are delivered before all others.
     pub(crate) nearest: Option<NodeId>,
-    /// Whether other threads of the model sleep, and continue between the steps of this one. While
-    /// loom explores, that needs `before_sleepers`.
+    /// Whether other threads of the model are blocked, for example in calls to a node. If so, the
+    /// cluster yields after each step, so that any thread that the step woke can run. While loom is
+    /// exploring interleavings, `before_sleepers` must be set as well.
     pub(crate) has_sleepers: bool,
-    /// Runs before the sleepers continue. It may race them with the step that has woken them.
+    /// A hook that runs just before the cluster yields to woken threads. A model can use it to race
+    /// those threads against the step that woke them.
     pub(crate) before_sleepers: Option<Box<dyn FnMut() + Send>>,
-    /// The number of nodes that have founded the cluster.
+    /// The number of initial members, which bootstrapped the cluster.
     pub(crate) founders: u64,
     due: Vec<Due>,
     in_transit: Vec<Message>,
-    /// The questions of nodes about a process that has ended.
+    /// The failure detector probes that found their target stopped, each with the ID of the probing
+    /// node. That node has not been told the result yet.
     reports: Vec<(u64, ProcessCheck)>,
 }
 
 impl Cluster {
-    /// Nodes 1 to `size`. The election deadline of node 1 has just passed.
+    /// Starts nodes `1..=size`, and advances their clocks to node 1's first election deadline.
     pub(crate) fn new(world: &World, size: u64) -> Cluster {
         let member = |id| Member::start(id, Host::new(world, id), size);
         let mut cluster = Cluster::of(world, (1..=size).map(member).collect(), size);
@@ -197,7 +207,8 @@ impl Cluster {
         }
     }
 
-    /// The same after node 1 was elected and has committed its first entries.
+    /// Starts nodes `1..=size`, and runs them until node 1 is leader and has committed its first
+    /// entries.
     pub(crate) fn elect(world: &World, size: u64) -> Cluster {
         let mut cluster = Cluster::new(world, size);
         let is_led = cluster.pass_until(|cluster| cluster.member(1).host.view().applied > 0);
@@ -205,7 +216,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a joining node. This leader begins to add it as a learner.
+    /// Starts a new node and asks `leader` to add it as a learner, without waiting for the result.
     pub(crate) fn join(&mut self, leader: u64) {
         let id = self.members.len() as u64 + 1;
         let member = Member::start(id, Host::new(&self.world, id), self.founders);
@@ -217,7 +228,7 @@ impl Cluster {
         drop(self.member(leader).node.change_members_async(&change));
     }
 
-    /// Node 1 adds a learner, which has received nothing yet.
+    /// Has node 1 add a new learner. Their link is cut meanwhile, so the learner's log stays empty.
     pub(crate) fn add_learner(&mut self) {
         self.world.cut(1, self.members.len() as u64 + 1);
         self.join(1);
@@ -225,7 +236,7 @@ impl Cluster {
         self.world.mend();
     }
 
-    /// The running node that leads the latest term.
+    /// The running leader with the highest term, if any.
     pub(crate) fn leader(&self) -> Option<&Member> {
         let views = self
             .members
@@ -235,7 +246,7 @@ impl Cluster {
         Some(leaders.max_by_key(|(_, view)| view.hard_state.term)?.0)
     }
 
-    /// Starts a stopped node again. Its clock continues.
+    /// Restarts a stopped node from its disk, without resetting its clock.
     pub(crate) fn restart(&mut self, id: u64) {
         let (at, host) = (id as usize - 1, self.member(id).host.restarted());
         self.members[at] = Member::start(id, host, self.founders);
@@ -247,7 +258,7 @@ impl Cluster {
         &self.members[id as usize - 1]
     }
 
-    /// Moves all clocks.
+    /// Advances the clocks of all nodes.
     pub(crate) fn tick(&mut self, by: Duration) {
         for at in 0..self.members.len() {
             self.members[at].tick(by);
@@ -258,15 +269,16 @@ impl Cluster {
         }
     }
 
-    /// Moves the clocks of the other nodes to the time of this one.
+    /// Advances every clock that is behind the clock of node `of` to that node's time.
     pub(crate) fn follow_clock(&self, of: u64) {
         let now = self.member(of).now();
         let late = self.members.iter().filter(|member| member.now() < now);
         late.for_each(|member| member.tick(now.since(member.now())));
     }
 
-    /// Lets the woken sleepers continue, and takes the work and the messages of all nodes. It takes
-    /// no lock, so no other thread may race with it.
+    /// Yields to any model threads that have been woken, then collects the pending work and
+    /// outgoing messages of all nodes. This takes no lock that loom can see, so it must not race
+    /// with another thread.
     pub(crate) fn refresh(&mut self) {
         self.before_sleepers.iter_mut().for_each(|run| run());
         if self.has_sleepers {
@@ -275,8 +287,9 @@ impl Cluster {
         (0..self.members.len()).for_each(|at| self.collect(at));
     }
 
-    /// Takes the work and the messages of a node. It follows a section of that node directly, so
-    /// the lock orders it with the other threads of the model.
+    /// Collects the pending work, outgoing messages and failure detector probes of `members[at]`.
+    /// Loom cannot see these accesses. Call this right after one of the node's critical sections,
+    /// so that the node's lock orders them relative to the model's other threads.
     fn collect(&mut self, at: usize) {
         let Member { id, host, .. } = &self.members[at];
         self.due[at] = host.due();
@@ -289,14 +302,14 @@ impl Cluster {
         }
     }
 
-    /// Moves all clocks. Then delivers messages and takes turns until no node has work.
+    /// Advances all clocks, then delivers messages and runs the nodes' threads until all are idle.
     pub(crate) fn pass(&mut self, by: Duration) {
         self.tick(by);
         self.work_until(|_| false);
     }
 
-    /// Delivers messages and takes turns until `done` holds or no node has work. Returns whether
-    /// `done` holds.
+    /// Delivers messages and runs the nodes' threads until `done` holds or all nodes are idle.
+    /// Returns whether `done` holds.
     pub(crate) fn work_until(&mut self, done: impl Fn(&Cluster) -> bool) -> bool {
         for _ in 0..MAX_TURNS {
             if done(self) {
@@ -309,7 +322,8 @@ impl Cluster {
         panic!("the nodes still have work after {MAX_TURNS} turns in which no time has passed");
     }
 
-    /// Takes one turn, or delivers the messages for one node. False if no node has work.
+    /// Runs one loop iteration of a node thread, or else delivers one batch of messages or one
+    /// failure detector result. Returns false if there is nothing to do.
     fn step(&mut self) -> bool {
         let is_near =
             |message: &&Message| [Some(message.from), Some(message.to)].contains(&self.nearest);
@@ -338,8 +352,9 @@ impl Cluster {
         !has_work && self.in_transit.is_empty() && self.reports.is_empty()
     }
 
-    /// Node 3 misses commands, which the leader then has only on its disk: in its log, or with
-    /// `snapshot` in a snapshot of several chunks.
+    /// Makes node 3 miss some commands that the leader then drops from memory. The leader must
+    /// catch node 3 up from its on-disk log or, if `snapshot` is true, from a snapshot of several
+    /// chunks.
     pub(crate) fn leave_behind(&mut self, snapshot: bool) {
         const LONG: &str = match str::from_utf8(&[b'x'; 3000]) {
             Ok(text) => text,
@@ -348,7 +363,8 @@ impl Cluster {
         let leader = self.member(1).node.clone();
         self.member(1).keep_log_on_disk_only();
         self.world.cut(1, 3);
-        // The storage keeps the entries for a follower until the second snapshot.
+        // Two rounds are needed: after the first snapshot, the storage still keeps the entries that
+        // a lagging follower needs. Only the second snapshot discards them.
         for commands in [&["a", LONG][..], &[&LONG[1..]]] {
             commands.iter().for_each(|command| self.propose(command));
             self.settle();
@@ -360,7 +376,7 @@ impl Cluster {
         self.world.mend();
     }
 
-    /// The first message of this kind that is in transit to a node, as its place in the queue.
+    /// Returns the index in `in_transit` of the first message of type `kind` to node `to`.
     pub(crate) fn find_message(&self, to: u64, kind: &str) -> Option<usize> {
         let is_wanted = |message: &Message| message.to == NodeId(to) && message.body.name() == kind;
         self.in_transit.iter().position(is_wanted)
@@ -381,17 +397,17 @@ impl Cluster {
             .retain(|message| is_linked(message.from.0, message.to.0));
     }
 
-    /// Takes a message out of the network.
+    /// Removes and returns the in-transit message at index `place`.
     pub(crate) fn take_message(&mut self, place: usize) -> Message {
         self.in_transit.remove(place)
     }
 
-    /// Whether a node is about to learn that a process has ended.
+    /// Whether the failure detector of node `id` has an undelivered report that a peer has exited.
     pub(crate) fn has_report(&self, id: u64) -> bool {
         self.reports.iter().any(|(asker, _)| *asker == id)
     }
 
-    /// Takes that report.
+    /// Removes and returns an undelivered report for node `id` that a peer has exited.
     pub(crate) fn take_report(&mut self, id: u64) -> Option<ProcessCheck> {
         let place = self.reports.iter().position(|(asker, _)| *asker == id)?;
         Some(self.reports.remove(place).1)
@@ -412,7 +428,7 @@ impl Cluster {
         threads.map(|(thread, _)| thread)
     }
 
-    /// The same without moving the clocks.
+    /// Delivers messages and runs the nodes' threads until all are idle, without advancing time.
     pub(crate) fn settle(&mut self) {
         self.pass(Duration::ZERO);
     }
@@ -426,8 +442,9 @@ impl Cluster {
         })
     }
 
-    /// Delivers the messages for a node together, as the UDP transport does. The specification
-    /// takes a section for one step, so they have one term.
+    /// Delivers the messages of `term` to node `to` as one batch, as the UDP transport does. A
+    /// batch must not mix terms: the node handles it in one critical section, which the
+    /// specification checks as a single step.
     fn deliver_to(&mut self, to: NodeId, term: Term) {
         let batch: Vec<Message> = self
             .in_transit
@@ -443,8 +460,9 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass until `done` holds, for longer than any timeout of a node. Returns whether it
-    /// does.
+    /// Runs the cluster until `done` holds, advancing time by one heartbeat interval per round.
+    /// Returns false if `done` still does not hold after 40 rounds, which is longer than any of a
+    /// node's timeouts.
     pub(crate) fn pass_until(&mut self, done: impl Fn(&Cluster) -> bool) -> bool {
         self.settle();
         for _ in 0..40 {
@@ -456,7 +474,7 @@ impl Cluster {
         false
     }
 
-    /// Checks that the transport of each running node has the latest members.
+    /// Asserts that each running node has told its transport about its latest membership.
     pub(crate) fn check_transports(&self) {
         for Member { threads, host, .. } in &self.members {
             let outside = &mut Outside::claim("operator");
@@ -471,7 +489,7 @@ impl Cluster {
         }
     }
 
-    /// Proposes a command on node 1, if that accepts it. Its callback checks the result.
+    /// Proposes `command` on node 1, with a callback that checks the result. A refusal is ignored.
     pub(crate) fn propose(&self, command: &'static str) {
         let outside = &mut Outside::claim("proposer");
         let _refused = self
@@ -479,7 +497,8 @@ impl Cluster {
             .propose(&self.member(1).threads, outside, command);
     }
 
-    /// Shuts all nodes down and starts them on their disks. They must then commit and apply again.
+    /// Shuts all nodes down, restarts them from their disks, and asserts that all of them apply a
+    /// newly committed entry.
     fn check_restart(&mut self) {
         checker::stop_exploring();
         self.world.run.close();
@@ -497,8 +516,8 @@ impl Cluster {
         assert!(goes_on, "a restarted cluster does not continue");
     }
 
-    /// Runs `script` as a thread of the model, and `check` after all threads have ended. Then the
-    /// cluster must survive a restart.
+    /// Runs `script` as one of the model's threads, and `check` after all threads have ended.
+    /// Finally asserts that the cluster can restart and commit again.
     pub(crate) fn run(
         self,
         script: impl FnOnce(&mut Cluster) + Send + 'static,

@@ -16,7 +16,8 @@ impl World {
             .collect()
     }
 
-    /// Checks that the state machine in a snapshot has the committed commands up to its end.
+    /// Asserts that restoring `snapshot` gives the same state as applying the committed entries up
+    /// to the snapshot's last index.
     pub(crate) fn check_commands(&self, snapshot: &Snapshot) {
         let mut applier = Applier::new(Commands::default());
         applier.run(&Outside::caller(), Job::Restore(snapshot.clone()));
@@ -36,7 +37,7 @@ impl World {
         self.facts().known_committed()
     }
 
-    /// The members of the last committed entry that changes them, or else the founders.
+    /// The latest committed membership, or the initial members if no change has been committed.
     pub(crate) fn committed_members(&self) -> Members {
         let facts = self.facts();
         let entries = facts.invariants.committed.entries(1..=u64::MAX);

@@ -21,35 +21,40 @@ use super::{World, at};
 /// The name of a starting state, and a number that distinguishes its variants.
 type Key = (&'static str, u64);
 
-// All threads of an execution are coroutines on one thread of the system.
+// Loom runs all model threads as coroutines on one OS thread, so they share this state.
 thread_local! {
     static IMAGES: RefCell<BTreeMap<Key, Rc<Image>>> = RefCell::default();
 }
 
-/// A cluster in which no node has work, no caller waits and no message is in transit.
+/// The cached state of an idle cluster: no node has work, no caller is waiting, and no message is
+/// in transit.
 struct Image {
-    /// The combination of choices that has reached it.
+    /// The number of the combination of `choose` results whose search built this state. Only the
+    /// searches of later combinations may copy it.
     combination: u64,
     facts: Facts,
     nodes: Vec<Raft>,
-    /// For [`Host::continue_with`].
+    /// A dummy `Raft` with a pending apply job. [`Host::continue_with`] needs it to get access to a
+    /// node's state machine.
     with_job: Raft,
     founders: u64,
     now: Time,
 }
 
 impl Cluster {
-    /// Nodes 1 to `size`, after node 1 was elected and has committed its first entries.
+    /// Returns a cluster of nodes `1..=size` in which node 1 is leader and has committed its first
+    /// entries. Uses a cached copy if possible.
     pub(crate) fn led(world: &World, size: u64) -> Cluster {
         Cluster::prepared(world, ("led", size), || Cluster::elect(world, size))
     }
 
-    /// The cluster that `reach` returns, or a copy of it. `key` stands for everything that the
-    /// result depends on within one model. No node of it may have work.
+    /// Builds a cluster with `reach`, or copies it from the cache if an earlier search of this
+    /// model built it under the same `key`. The key must therefore cover every input that `reach`
+    /// depends on. The cluster that `reach` returns must be idle.
     pub(crate) fn prepared(world: &World, key: Key, reach: impl FnOnce() -> Cluster) -> Cluster {
         let combination = world.run.combination();
         if combination == 0 {
-            // They belong to another model.
+            // This is the model's first search, so drop any states cached by a previous model.
             IMAGES.take();
         }
         let known = IMAGES.with_borrow(|images| images.get(&key).cloned());
@@ -90,7 +95,8 @@ impl Image {
 
     fn copy(&self, world: &World) -> Cluster {
         let mut facts = self.facts.clone();
-        // The state machines get their entries again.
+        // The state machines are rebuilt below by reapplying the committed entries, so reset their
+        // apply counts and their on-disk state.
         facts.ran.clear();
         let states = facts.states.values_mut();
         states.for_each(|state| *state = StateDisk::default());
@@ -116,7 +122,7 @@ impl Image {
     }
 }
 
-/// New files with the snapshot that this disk names.
+/// Creates a new set of snapshot files that contains only the snapshot that `disk` refers to.
 fn copy_of_files(files: &SnapshotFiles, disk: &Stored) -> SnapshotFiles {
     let copy = SnapshotFiles::default();
     if let Some(Snapshot { last, .. }) = disk.snapshot {
@@ -125,7 +131,7 @@ fn copy_of_files(files: &SnapshotFiles, disk: &Stored) -> SnapshotFiles {
     copy
 }
 
-/// A node that has started on a snapshot and must restore it.
+/// Builds a dummy `Raft` that has work for the apply thread: a stored snapshot to restore.
 fn with_job(like: &Raft) -> Raft {
     let (last, settings) = (at(1, 1), like.settings().clone());
     let (term, voted_for) = (last.term, None);

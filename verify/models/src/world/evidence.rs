@@ -12,18 +12,22 @@ use biglock::{HardState, NodeId, Position};
 use super::World;
 use super::facts::Facts;
 
-/// What the specification records of a node.
+/// The parts of a node's state that the specification compares with disks and with other nodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Claims {
     in_memory: (HardState, Position),
-    /// These need a write.
+    /// The hard state and last log index that the node considers durable. They may advance only
+    /// after a disk write.
     durable: (Option<HardState>, u64),
-    /// These need steps of other nodes: whether it leads, and its commit index.
+    /// Whether the node is leader, and its commit index. Winning and committing are legal only
+    /// after other nodes have voted or acknowledged.
     decided: (bool, u64),
 }
 
 impl World {
-    /// Called in each section of a node.
+    /// Called in each critical section of a node. If the node now considers more data durable,
+    /// makes loom reorder this step with the node's disk writes. If it has become leader or
+    /// committed, makes loom reorder this step with the other nodes' state changes.
     pub(super) fn order_claims(&self, facts: &mut Facts, raft: &Raft) {
         let (node, hard_state) = (raft.id(), raft.hard_state());
         let durable = raft.is_hard_state_durable().then_some(hard_state);
@@ -47,7 +51,9 @@ impl World {
         }
     }
 
-    /// Called before each write. It is a step of its own, so a section can come just before it.
+    /// Called before each disk write, so that loom reorders the write with critical sections that
+    /// rely on it. Also lets loom switch threads just before the write, unless the caller has
+    /// already allowed that by taking a lock (`has_begun_step`).
     pub(super) fn order_write(&self, node: NodeId, has_begun_step: bool) {
         let disk = self.run.conflict(("disk", node));
         if has_begun_step {

@@ -17,46 +17,49 @@ use bytes::Bytes;
 use super::evidence::Claims;
 use crate::harness::Run;
 
-/// What happened, across all nodes.
+/// The state of the fake disks and network, and a record of what all nodes did in this execution.
 #[derive(Clone, Default)]
 pub(super) struct Facts {
-    /// The votes that were sent.
+    /// The votes that were sent, as a map from (term, voter) to candidate.
     pub(super) votes: BTreeMap<(Term, NodeId), NodeId>,
     pub(super) roles: BTreeMap<NodeId, RoleKind>,
     pub(super) claims: BTreeMap<NodeId, Claims>,
     /// The content of each disk.
     pub(super) disks: BTreeMap<NodeId, Stored>,
-    /// The first entry that each disk keeps although its snapshot covers it.
+    /// For each node, the index from which its disk retains log entries that its snapshot already
+    /// covers (`Batch::keep_from`).
     pub(super) kept: BTreeMap<NodeId, Option<u64>>,
-    /// The states that are on disk.
+    /// The fake disks of the state machines that persist their own state.
     pub(super) states: BTreeMap<NodeId, StateDisk>,
-    /// Whether started nodes serve reads with a lease.
+    /// Whether the nodes that a `Host` starts use lease reads.
     pub(super) leases: bool,
-    /// Whether their transports check processes, and the questions without an answer.
+    /// Whether the nodes that a `Host` starts use the failure detector. `questions` holds its
+    /// unanswered probes, each with the probing node.
     pub(super) checks_processes: bool,
     pub(super) questions: Vec<(NodeId, ProcessCheck)>,
     /// Crashed machines, which send and write nothing.
     pub(super) crashed: BTreeSet<NodeId>,
     /// Nodes whose disk has failed.
     pub(super) failed: BTreeSet<NodeId>,
-    /// For each node: the number of writes, of AppendEntries that it sent, and of replies that were
-    /// sent to it.
+    /// Per-node counters: `writes` counts disk writes, `heartbeats` counts AppendEntries sent, and
+    /// `answers` counts AppendEntries replies addressed to the node.
     pub(super) writes: BTreeMap<NodeId, u64>,
     pub(super) heartbeats: BTreeMap<NodeId, u64>,
     pub(super) answers: BTreeMap<NodeId, u64>,
-    /// For each node: its snapshot files, and the number of chunks of them that it sent.
+    /// Each node's snapshot files, and the number of snapshot chunks that the node has sent.
     pub(super) files: BTreeMap<NodeId, (SnapshotFiles, u64)>,
-    /// The latest attempt of each pre-candidate.
+    /// The attempt number in each node's latest pre-vote request.
     pub(super) attempts: BTreeMap<NodeId, u64>,
     /// Nodes whose shutdown has returned.
     pub(super) closed: BTreeSet<NodeId>,
-    /// The transports that were stopped and the storages that were dropped, in this order.
+    /// Records the order of teardown: "transport" is appended when a transport is stopped, and
+    /// "storage" when a storage is dropped.
     pub(super) released: Vec<&'static str>,
     /// The vote requests that were sent: term, candidate and voter.
     asked: BTreeSet<(Term, NodeId, NodeId)>,
     /// Pairs of sender and receiver whose messages are dropped.
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
-    /// Messages that were sent before the threads started.
+    /// Messages that are queued until the model delivers them; see `World::held`.
     pub(super) held: Vec<Message>,
     /// The number of restarts of each machine.
     pub(super) boots: BTreeMap<NodeId, u64>,
@@ -64,15 +67,16 @@ pub(super) struct Facts {
     pub(super) acked: BTreeMap<(Term, NodeId), u64>,
     /// Commands whose proposers have no result yet.
     pub(super) undecided: BTreeMap<Bytes, usize>,
-    /// The commit index of a leader that is not in the model.
+    /// The commit index of a leader that the model only pretends to exist. Reads must not miss the
+    /// entries up to this index.
     pub(super) fresh: u64,
-    /// The number of times that each node ran each command.
+    /// The number of times that each node has applied each command.
     pub(super) ran: BTreeMap<(NodeId, Bytes), u64>,
     pub(super) invariants: Invariants,
 }
 
 impl Facts {
-    /// Checks that a node that was shut down has no running threads.
+    /// Asserts that `thread` is not a background thread of a node whose shutdown has returned.
     pub(super) fn check_closed(&self, node: NodeId, thread: &str) {
         let own = [
             "election", "leader", "disk", "apply", "snapshot", "transfer",
@@ -84,7 +88,8 @@ impl Facts {
         );
     }
 
-    /// Whether the instance that was started at this boot still runs.
+    /// Whether the instance of `node` with boot count `boot` is still running, that is, the node
+    /// has neither crashed nor restarted since.
     pub(super) fn alive(&self, node: NodeId, boot: u64) -> bool {
         !self.crashed.contains(&node) && self.boots.get(&node).copied().unwrap_or(0) == boot
     }
@@ -95,7 +100,8 @@ impl Facts {
         *acked = index.max(*acked);
     }
 
-    /// Checks a critical section of a node.
+    /// Checks the invariants in one of a node's critical sections, and records the reachability
+    /// goals for gaining and losing leadership.
     pub(super) fn observe(&mut self, run: &Run, node: NodeId, shared: &NodeState) {
         let raft = &shared.raft;
         let stopped = shared.stopped().is_some();
@@ -111,7 +117,7 @@ impl Facts {
         }
     }
 
-    /// Checks a message that leaves a node.
+    /// Checks an outgoing message against the specification, and records it.
     pub(super) fn send(&mut self, run: &Run, message: &Message) {
         let Message {
             from,
@@ -154,7 +160,7 @@ impl Facts {
         }
     }
 
-    /// Checks that a chunk of a snapshot has the data of that snapshot.
+    /// Asserts that an outgoing chunk matches the sender's snapshot file, and counts the chunk.
     fn check_chunk(&mut self, from: NodeId, chunk: &Chunk) {
         if let Some((files, sent)) = self.files.get_mut(&from)
             && !chunk.bytes.is_empty()
@@ -176,14 +182,14 @@ impl Facts {
         self.fresh.max(self.invariants.highest_commit())
     }
 
-    /// The latest term in which a node sent its vote. The node has left all earlier terms.
+    /// The highest term in which `voter` has voted. It must reject requests from any earlier term.
     pub(super) fn left_for(&self, voter: NodeId) -> Term {
         let terms = self.votes.keys().filter(|(_, of)| *of == voter);
         terms.map(|(term, _)| *term).max().unwrap_or_default()
     }
 
-    /// The reply of the simulated node 2 to this request, if the request is for node 2 and has a
-    /// reply.
+    /// Simulates node 2 as a follower, and returns its reply to `request`. Returns `None` unless
+    /// the request is an AppendEntries for node 2.
     pub(super) fn answer(&mut self, request: &Message) -> Option<Message> {
         let Message { from, to, term, .. } = *request;
         if to != NodeId(2) {
@@ -191,8 +197,8 @@ impl Facts {
         }
         let left_for = self.left_for(to);
         let body = match request.body {
-            // Without the number of the round, because in a later term the reply would confirm a
-            // request that it does not belong to.
+            // Do not echo the heartbeat round in this rejection. The reply carries a later term, in
+            // which the same round number would confirm an unrelated request.
             Body::AppendEntries { .. } if left_for > term => Body::AppendReply {
                 beat: HeartbeatRound::default(),
                 answer: AppendResult::Stale,
@@ -223,7 +229,7 @@ impl Facts {
         *self.undecided.entry(command).or_default() += 1;
     }
 
-    /// Removes a command that has a result or was refused.
+    /// Stops expecting a result for `command`, because it was refused or its result has arrived.
     pub(super) fn refused(&mut self, command: &Bytes) {
         match self.undecided.get_mut(command) {
             Some(many) if *many > 1 => *many -= 1,
@@ -256,7 +262,8 @@ impl Facts {
         }
     }
 
-    /// Checks and counts a command that a state machine applies after entry `last`.
+    /// Checks that `node` may apply `command` at `index`, and counts it. `last` is the index of the
+    /// previous command that its state machine applied.
     pub(super) fn applies(&mut self, node: NodeId, last: u64, index: u64, command: &[u8]) {
         self.invariants
             .check_apply(node, last, index, Input::Command(command));

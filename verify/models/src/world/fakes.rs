@@ -38,7 +38,7 @@ impl Observer<NodeState> for Watch {
         let view = state.map(View::of);
         match step {
             Step::Wants => run.arrived(),
-            // Events before the threads start do not count as goals.
+            // A wait counts as a reachability goal only once the model's threads have started.
             Step::Waits(what) if run.has_started() => run.reached(what),
             Step::Left(_)
                 if section == "watch for a change"
@@ -77,13 +77,15 @@ impl Observer<NodeState> for Watch {
     }
 }
 
-/// A disk. The checker sees each write as one step, and a crash cuts it off.
+/// A fake disk. Each write is one atomic step for loom, and all writes fail once the node has
+/// crashed.
 pub(super) struct ModelDisk {
     pub(super) node: NodeId,
     pub(super) boot: u64,
     pub(super) failing: bool,
     pub(super) instant: bool,
-    /// The files with the data of snapshots, if it is not in the batches.
+    /// The files that hold the snapshot data. If `None`, each written `Batch` carries that data
+    /// itself.
     pub(super) files: Option<SnapshotFiles>,
     /// Whether the state machine is a [`ModelMachine`].
     pub(super) has_model_state: bool,
@@ -157,14 +159,16 @@ impl Drop for ModelDisk {
 }
 
 impl World {
-    /// The transports that were stopped and the storages that were dropped, in this order.
+    /// The order of teardown so far: one "transport" for each stopped transport, and one "storage"
+    /// for each dropped storage.
     pub(crate) fn released(&self) -> Vec<&'static str> {
         self.facts().released.clone()
     }
 }
 
-/// Crashes disk and network of one machine together. In models with crashes, it is visible to the
-/// checker, so that a crash can come between a write and a message.
+/// A lock that a node's disk writes, sends and crash all take, so that a crash stops the disk and
+/// the network at once. It also lets loom schedule the crash between a write and a send. Models
+/// without crashes have no such lock (`None`).
 #[derive(Clone)]
 pub struct Machine(pub(crate) Option<Arc<checker::Mutex<()>>>);
 
@@ -193,7 +197,8 @@ impl Transport for ModelWire {
     }
 
     fn send(&self, outside: &Outside, messages: &[Message]) {
-        // On the other wires the consequence is a deadlock, whose diagram explains more.
+        // Sending while holding the lock is a bug. Assert this only if messages are dropped. If
+        // they are delivered, the bug causes a deadlock, whose diagram is more informative.
         if self.kind == Wire::Nowhere {
             places::assert_unlocked("sends");
         }
@@ -254,7 +259,7 @@ pub(super) struct ModelMachine {
     pub(super) done: Commands,
 }
 
-/// The state of that machine: the applied commands, each with its index.
+/// The state of a `ModelMachine`: the commands that it has applied, each with its log index.
 #[derive(Default, PartialEq, Eq)]
 pub(super) struct Commands(Vec<(u64, Bytes)>);
 
@@ -285,7 +290,7 @@ impl StateMachine for Commands {
 impl StateMachine for ModelMachine {
     fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
         let mut facts = self.world.facts();
-        // Ignore what a crashed machine does.
+        // A crashed node's threads keep running in the model, so do not check what they apply.
         if facts.alive(self.node, self.boot) {
             facts.applies(self.node, self.done.last(), at.index, command);
         }

@@ -4,7 +4,7 @@ use biglock::raft::{Body, HeartbeatRound, Refusal, VoteResult};
 use biglock::{Entry, Message, NodeId, Payload, Position, Term, Time};
 use bytes::Bytes;
 
-/// A message of a node that is not in the model.
+/// Builds a message, usually on behalf of a node that the model does not run.
 pub fn message(from: u64, to: u64, term: u64, body: Body) -> Message {
     Message {
         from: NodeId(from),
@@ -14,7 +14,7 @@ pub fn message(from: u64, to: u64, term: u64, body: Body) -> Message {
     }
 }
 
-/// A heartbeat of a leader with an empty log.
+/// A heartbeat from a leader with an empty log.
 pub fn heartbeat(from: u64, to: u64, term: u64) -> Message {
     let body = Body::AppendEntries {
         prev: Position::default(),
@@ -25,20 +25,20 @@ pub fn heartbeat(from: u64, to: u64, term: u64) -> Message {
     message(from, to, term, body)
 }
 
-/// A vote request of a candidate with an empty log.
+/// A vote request from a candidate with an empty log.
 pub fn request(from: u64, to: u64, term: u64) -> Message {
     let last = Position::default();
     let handed_over = false;
     message(from, to, term, Body::RequestVote { last, handed_over })
 }
 
-/// A vote request to node 1, of a candidate whose log ends at `last`.
+/// A vote request to node 1 from a candidate whose log ends at `last`.
 pub(crate) fn request_with_log(from: u64, term: u64, last: Position) -> Message {
     let handed_over = false;
     message(from, 1, term, Body::RequestVote { last, handed_over })
 }
 
-/// A voter in `term` refuses its vote to node 1.
+/// A reply in which node `from` refuses to vote for node 1.
 pub(crate) fn refusal(from: u64, term: u64, why: Refusal) -> Message {
     let answer = VoteResult::Refused(why);
     message(from, 1, term, Body::VoteReply { answer })
@@ -62,7 +62,7 @@ pub fn noop(term: u64) -> Entry {
     }
 }
 
-/// The entry of this term at this index.
+/// The log position with this term and index.
 pub fn at(term: u64, index: u64) -> Position {
     Position {
         term: Term(term),

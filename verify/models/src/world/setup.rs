@@ -8,9 +8,11 @@ use biglock::{Message, NodeId, Outside, ProposeError, Stopped, Time};
 
 use super::{DEADLINE, NodeSpec, World, at, command, noop};
 
-/// Starting states. They run before the threads start, in one order.
+/// Methods that build a starting state. They run before the model's threads start, so loom does not
+/// interleave them.
 impl World {
-    /// A node that has requested votes at its first deadline, and the ballot of that campaign.
+    /// Creates a node and lets its election timeout expire, so that it requests votes. Returns the
+    /// node and the `Ballot` that identifies its campaign.
     pub(crate) fn candidate(&self, spec: NodeSpec) -> (Arc<NodeThreads>, Ballot) {
         let (node, outside) = (self.node(spec), &mut Outside::claim("election"));
         node.monitor().tick(outside, DEADLINE);
@@ -18,7 +20,8 @@ impl World {
         (node, ballot.expect("it runs").expect("it campaigns"))
     }
 
-    /// Node 1 leads `term`, which follows the last term that it knew. Node 2 elected it.
+    /// Creates node 1 and makes it leader of `term` with node 2's vote. `term` must be one higher
+    /// than the stored term in `spec`.
     pub(crate) fn leader(&self, spec: NodeSpec, term: u64) -> Arc<NodeThreads> {
         let (node, ballot) = self.candidate(spec);
         let outside = &mut Outside::claim("election");
@@ -30,7 +33,8 @@ impl World {
         node
     }
 
-    /// Node 1 of three leads term 1. Its no-op is written, committed and applied.
+    /// Creates node 1 of three as leader of term 1, with its no-op entry written, committed and
+    /// applied.
     pub(crate) fn settled_leader(&self) -> Arc<NodeThreads> {
         let node = self.leader(NodeSpec::new(1, 3), 1);
         let outside = &mut Outside::claim("disk");
@@ -40,14 +44,16 @@ impl World {
         node
     }
 
-    /// Node 1, after node 3 has elected node 2 in term 1.
+    /// Creates a node, and tells the specification that node 2 won term 1 with node 3's vote. The
+    /// model can then send the new node messages from that leader.
     pub(crate) fn follower(&self, spec: NodeSpec) -> Arc<NodeThreads> {
         let node = self.node(spec);
         self.elected(2, 1, 3);
         node
     }
 
-    /// The same after node 2 has sent its no-op and the command "a", and has committed both.
+    /// Creates node 1 as a follower of node 2 in term 1. It has received the leader's no-op and the
+    /// command "a", and knows that both are committed.
     pub(crate) fn follower_with_command(&self, spec: NodeSpec) -> Arc<NodeThreads> {
         let node = self.follower(spec);
         let entries = self.append((2, 1, 1), at(0, 0), vec![noop(1), command(1, "a")], 2);
@@ -56,9 +62,9 @@ impl World {
     }
 }
 
-/// Threads. Each of these methods adds one to the model.
+/// Methods that each add one thread to the model.
 impl World {
-    /// Like [`World::thread`], and `body` gets the world and the node.
+    /// Like [`World::thread`], but also passes the world and `node` to `body`.
     pub(crate) fn thread_with(
         &self,
         node: &Arc<NodeThreads>,
@@ -69,28 +75,29 @@ impl World {
         self.thread(name, move |outside| body(&world, &node, outside));
     }
 
-    /// The node's own thread of this name, which runs until the node stops.
+    /// Adds the node's background thread called `name`, which runs until the node stops.
     pub(crate) fn node_thread(&self, node: &Arc<NodeThreads>, name: &'static str) {
         self.thread_with(node, name, move |_, node, outside| {
             run_loop(node, outside, name)
         });
     }
 
-    /// The election thread, which finishes this campaign.
+    /// Adds an election thread that finishes the campaign identified by `ballot`.
     pub(crate) fn count_votes(&self, node: &Arc<NodeThreads>, ballot: Ballot) {
         self.thread_with(node, "election", |_, node, outside| {
             finish_election(node, outside, ballot)
         });
     }
 
-    /// The election thread, which runs the next campaign.
+    /// Adds an election thread that waits for the next campaign to begin, and finishes it.
     pub(crate) fn campaign(&self, node: &Arc<NodeThreads>) {
         self.thread_with(node, "election", |_, node, outside| {
             run_election(node, outside);
         });
     }
 
-    /// A thread that receives these messages. Without messages, it causes a spurious wake-up.
+    /// Adds a thread that delivers `messages` to `node`, one at a time. If there are none, the
+    /// thread causes a spurious wake-up instead.
     pub(crate) fn receive(
         &self,
         node: &Arc<NodeThreads>,
@@ -109,21 +116,21 @@ impl World {
         });
     }
 
-    /// A thread that causes spurious wake-ups of all threads.
+    /// Adds a thread that spuriously wakes all of the node's waiting threads, `times` times.
     pub(crate) fn disturb(&self, node: &Arc<NodeThreads>, times: usize) {
         self.thread_with(node, "waker", move |_, node, outside| {
             (0..times).for_each(|_| node.monitor().disturb(outside));
         });
     }
 
-    /// A thread that advances the clock to this moment.
+    /// Adds a thread that advances the node's clock to `to`.
     pub(crate) fn pass_time(&self, node: &Arc<NodeThreads>, to: Time) {
         self.thread_with(node, "time", move |_, node, outside| {
             node.monitor().tick(outside, to);
         });
     }
 
-    /// A thread that advances the clock to each of these moments, and then stops the node.
+    /// Adds a thread that advances the node's clock to each of `moments`, and then stops the node.
     pub(crate) fn pass_time_and_stop(&self, node: &Arc<NodeThreads>, moments: &[Time]) {
         let moments = moments.to_vec();
         self.thread_with(node, "time", |_, node, outside| {
@@ -136,13 +143,13 @@ impl World {
 }
 
 impl World {
-    /// Like [`World::finally`], and `check` gets the world.
+    /// Like [`World::finally`], but passes the world to `check`.
     pub(crate) fn finally_with(&self, check: impl FnOnce(&World) + Send + 'static) {
         let world = self.clone();
         self.finally(move || check(&world));
     }
 
-    /// Proposes a command, waits for its result, and checks that.
+    /// Proposes a command, waits for its result, and checks the result against the committed log.
     pub(crate) fn propose_and_wait(
         &self,
         node: &NodeThreads,
@@ -157,7 +164,7 @@ impl World {
     }
 }
 
-/// Runs the loop of the node's thread of this name.
+/// Runs the main loop of the node's background thread called `thread`.
 pub(crate) fn run_loop(node: &NodeThreads, outside: &mut Outside, thread: &str) {
     match thread {
         "election" => node.election_loop(outside),
@@ -170,7 +177,8 @@ pub(crate) fn run_loop(node: &NodeThreads, outside: &mut Outside, thread: &str) 
     }
 }
 
-/// Runs the election thread until neither this campaign nor a following one is left.
+/// Runs the election thread's loop until the campaign of `ballot` has ended, along with any
+/// campaign that directly follows it, such as the real election after a pre-vote.
 pub(crate) fn finish_election(node: &NodeThreads, outside: &mut Outside, ballot: Ballot) {
     let mut next = Some(ballot);
     while next.is_some() {
@@ -187,8 +195,8 @@ pub(crate) fn run_election(node: &NodeThreads, outside: &mut Outside) -> bool {
     true
 }
 
-/// Advances the clock of a follower that has missed a heartbeat by then. Returns its question about
-/// the process of its leader.
+/// Advances a follower's clock to `now`, by which time a heartbeat must be overdue. Returns the
+/// probe with which the follower's failure detector asks whether the leader's process is alive.
 pub(crate) fn miss_heartbeat(node: &NodeThreads, outside: &mut Outside, now: Time) -> ProcessCheck {
     node.monitor().tick(outside, now);
     let check = node.monitor().enter(outside, "send heartbeats", |section| {

@@ -27,15 +27,15 @@ use super::{MAX_PAYLOAD, TIMEOUT, Wire, World};
 use crate::history::View;
 use crate::{checker, places};
 
-/// The heartbeat interval of these nodes.
+/// The heartbeat interval of the nodes that this module builds.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(40);
 
-/// The threads of a started node.
+/// The names of the background threads that `Node::start` spawns.
 pub(crate) const THREADS: [&str; 6] = [
     "election", "leader", "disk", "apply", "snapshot", "transfer",
 ];
 
-/// How a call of the storage, the transport or the state machine fails.
+/// A failure that a model can inject into a node's storage, transport or state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// A write returns an error.
@@ -52,7 +52,8 @@ pub(crate) enum Failure {
     Panic,
 }
 
-/// Everything around one node. It checks which thread calls it, and can fail.
+/// The fake environment of one node: its storage, transport, state machine and clock. It asserts
+/// that the node makes each call from the right thread, and it can inject failures.
 #[derive(Clone)]
 pub(crate) struct Host {
     id: NodeId,
@@ -60,9 +61,10 @@ pub(crate) struct Host {
     files: SnapshotFiles,
     clock: Clock,
     record: Arc<Mutex<Record>>,
-    /// Shows the checker that the order of two reports of the members matters.
+    /// A dummy mutex that `Transport::members_changed` takes, so that loom tries two concurrent
+    /// calls in both orders.
     reports: Arc<checker::Mutex<()>>,
-    /// The same for opening a snapshot and replacing it.
+    /// A dummy mutex that makes loom try both orders of opening a snapshot and replacing it.
     snapshots: Arc<checker::Mutex<()>>,
 }
 
@@ -73,48 +75,52 @@ type Injector = Box<dyn FnMut(&'static str, Failure) -> bool + Send>;
 struct Record {
     view: Option<View>,
     due: Due,
-    /// A failure, and the number of calls that succeed before it.
+    /// A failure to inject, and the number of eligible calls that will still succeed first.
     planned: Option<(Failure, u32)>,
     has_failed: bool,
     /// True while `Node::start` loads the storage. There is no disk thread yet to do its writes.
     is_loading: bool,
     injector: Option<Injector>,
     members: Option<Members>,
-    /// Whether the next write of the log hangs, and the thread in it.
+    /// Whether the next log write should hang. `hung` then holds the thread that is parked in that
+    /// write.
     hangs: bool,
     hung: Option<Thread>,
-    /// How many further reads stall, and the thread whose reads do not.
+    /// How many more disk reads should block, and the one thread whose reads are exempt.
     stalls: Option<(u32, ThreadId)>,
     stalled: Vec<Thread>,
-    /// The threads that want to know the moment of their next section.
+    /// The pending requests from `next_section`. Each slot is filled when its thread next acquires
+    /// the node's lock.
     marks: Vec<(ThreadId, Arc<OnceLock<Moment>>)>,
-    /// The calls so far that a node may make only once.
+    /// The storage methods that a node may call only once, and has already called.
     once: Vec<&'static str>,
     has_failed_write: bool,
-    /// The snapshots being written. A call counts until its thread's next critical section, because
-    /// loom does not switch threads within the call.
+    /// The snapshots being written, each with the writing thread. An item stays until that thread's
+    /// next critical section. Loom does not switch threads inside the write itself, so overlapping
+    /// writes would otherwise never be detected.
     writing: Vec<(ThreadId, Position)>,
 }
 
-/// What was true when a thread took the lock of a node.
+/// The state of a node and its cluster at the moment when a thread acquired the node's lock.
 #[derive(Clone, Copy)]
 pub(crate) struct Moment {
-    /// The highest commit index that any node had had.
+    /// The highest commit index that any node had reached.
     pub(crate) committed: u64,
-    /// The latest term that had had a leader.
+    /// The highest term in which a leader had been elected.
     pub(crate) led: u64,
-    /// The node.
+    /// The node's state.
     pub(crate) view: View,
-    /// Its time.
+    /// The time on the node's clock.
     pub(crate) now: Time,
 }
 
-/// From when on each thread of a node has work.
+/// When each of a node's threads next has work. `Time::ZERO` means now, and `None` means that no
+/// work is scheduled.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Due {
-    /// The election thread with a ballot.
+    /// The time for the election thread while it is counting votes. It then replaces `threads[0]`.
     pub(crate) counting: Option<Time>,
-    /// In the order of [`THREADS`].
+    /// One time for each thread, in the order of [`THREADS`].
     pub(crate) threads: [Option<Time>; 6],
 }
 
@@ -139,7 +145,8 @@ impl Due {
     }
 }
 
-/// A fake of the other models, with the checks and failures of a [`Host`].
+/// Wraps a basic fake, such as `ModelDisk`, to add the assertions and failure injection of a
+/// [`Host`].
 struct Hosted<T>(Host, T);
 
 impl Host {
@@ -154,7 +161,8 @@ impl Host {
         Host::with_files(world, id, SnapshotFiles::default())
     }
 
-    /// The host of a node whose disk the world has already.
+    /// Creates the host of node `id` with these snapshot files. `world` must already contain the
+    /// node's disk.
     pub(super) fn with_files(world: &World, id: u64, files: SnapshotFiles) -> Host {
         world.facts().files.insert(NodeId(id), (files.clone(), 0));
         Host {
@@ -168,8 +176,8 @@ impl Host {
         }
     }
 
-    /// The host after a restart of its machine, with the same disk and clock. Its node must have
-    /// stopped.
+    /// Returns a new host with the same disk and clock, as after a reboot. The old host's node must
+    /// have stopped.
     pub(crate) fn restarted(&self) -> Host {
         let mut facts = self.world.facts();
         facts.roles.remove(&self.id);
@@ -181,7 +189,7 @@ impl Host {
         }
     }
 
-    /// The length of the file of the stored snapshot.
+    /// The size in bytes of the node's current snapshot file, if it has one.
     pub(crate) fn snapshot_length(&self) -> Option<u64> {
         let last = self.world.disk(self.id.0).snapshot?.last;
         self.files.data(last).map(|data| data.len() as u64)
@@ -192,18 +200,20 @@ impl Host {
         boots.get(&self.id).copied().unwrap_or(0)
     }
 
-    /// The shortest and longest election timeout of its node. Node 1 has the shortest.
+    /// The node's election timeout, used as both the minimum and the maximum. It grows with the
+    /// node ID, so node 1 campaigns first.
     pub(crate) fn election_timeout(&self) -> Duration {
         TIMEOUT + Duration::from_millis(50 * (self.id.0 - 1))
     }
 
-    /// Assembles its node. Nodes 1 to `members` found the cluster, and a later one joins it. All
-    /// messages are [held](World::held).
+    /// Builds this host's node without spawning its threads. Nodes `1..=members` bootstrap the
+    /// cluster, and a node with a higher ID starts as a joining node. Every message that the node
+    /// sends is [held](World::held) until the model delivers it.
     pub(crate) fn assemble(&self, members: u64) -> Arc<NodeThreads> {
         self.assemble_on(members, self.disk(true), self.state_machine())
     }
 
-    /// The same with this state machine.
+    /// Like `assemble`, but with `state` as the node's state machine.
     pub(crate) fn assemble_with(
         &self,
         members: u64,
@@ -235,9 +245,11 @@ impl Host {
         threads
     }
 
-    /// A node that continues with `raft`, which has no work. Its state machine gets the applied
-    /// `entries` as one batch. A node lends its state machine only for a job, so the node has
-    /// `with_job` as its protocol meanwhile.
+    /// Builds a node from a copy of `raft`, which must have no pending work. Its state machine is
+    /// rebuilt by applying `entries`, which `raft` already counts as applied, in one batch.
+    ///
+    /// `NodeState` hands out its state machine only together with an apply job. So `with_job`, a
+    /// dummy `Raft` that has such a job, is swapped in while the entries are applied.
     pub(super) fn continue_with(
         &self,
         raft: &Raft,
@@ -278,7 +290,8 @@ impl Host {
         let machine = ModelMachine {
             node: self.id,
             boot: self.boot(),
-            // A started node must use the apply thread nevertheless.
+            // Claim `is_instant`, to check that a production node still runs the state machine only
+            // on its apply thread.
             instant: true,
             world: self.world.clone(),
             done: Default::default(),
@@ -327,7 +340,8 @@ impl Host {
         Arc::new(Hosted(self.clone(), watch))
     }
 
-    /// Receives the moment at which the current thread takes the lock of the node next.
+    /// Returns a slot that is filled with the state of the node and cluster when the current thread
+    /// next acquires the node's lock.
     pub(crate) fn next_section(&self) -> Arc<OnceLock<Moment>> {
         let moment = Arc::new(OnceLock::new());
         let mark = (thread::current().id(), moment.clone());
@@ -335,12 +349,12 @@ impl Host {
         moment
     }
 
-    /// Lets the next write of the log hang.
+    /// Makes the next log write block until `end_hang` is called.
     pub(crate) fn hang(&self) {
         self.record().hangs = true;
     }
 
-    /// Whether a write hangs.
+    /// Whether a thread is currently blocked in a hung write.
     pub(crate) fn is_hung(&self) -> bool {
         self.record().hung.is_some()
     }
@@ -351,17 +365,20 @@ impl Host {
         hung.iter().for_each(Thread::unpark);
     }
 
-    /// Lets so many reads of other threads stall before they reach their file.
+    /// Makes the next `reads` log or snapshot reads block before they access the file. Reads by the
+    /// current thread are exempt.
     pub(crate) fn stall_reads(&self, reads: u32) {
         self.record().stalls = Some((reads, thread::current().id()));
     }
 
-    /// Takes the threads whose reads stall. Each continues when it is unparked.
+    /// Removes and returns the threads that `stall_reads` has blocked. Unpark a thread to let its
+    /// read continue.
     pub(crate) fn take_stalled(&self) -> Vec<Thread> {
         std::mem::take(&mut self.record().stalled)
     }
 
-    /// The beginning of a read of the log or of a snapshot.
+    /// Called at the start of each log or snapshot read. Blocks or fails if the model has asked for
+    /// that.
     fn read(&self, what: &'static str) -> Result<(), StorageError> {
         let stalls = self.record().stalls;
         if let Some((reads @ 1.., exempt)) = stalls
@@ -387,27 +404,28 @@ impl Host {
         self.record().injector = Some(injector);
     }
 
-    /// The node as its latest critical section left it.
+    /// The node's state as of its latest critical section.
     pub(crate) fn view(&self) -> View {
         self.record().view.expect("a section has run")
     }
 
-    /// The work that this section left.
+    /// When each of the node's threads next has work, as of the node's latest critical section.
     pub(crate) fn due(&self) -> Due {
         self.record().due
     }
 
-    /// The members that the transport received last.
+    /// The membership that the node most recently passed to its transport.
     pub(crate) fn members(&self) -> Option<Members> {
         self.record().members.clone()
     }
 
-    /// Lets a call fail, after this many that could fail in this way.
+    /// Injects `failure` once. Of the calls that can fail in this way, the next `calls` succeed,
+    /// and the one after them fails.
     pub(crate) fn fail_after(&self, calls: u32, failure: Failure) {
         self.record().planned = Some((failure, calls));
     }
 
-    /// Whether that has happened.
+    /// Whether an injected failure has occurred.
     pub(crate) fn has_failed(&self) -> bool {
         self.record().has_failed
     }
@@ -455,17 +473,19 @@ impl Host {
         record.has_failed
     }
 
-    /// A call that may block or panic.
+    /// Called at the start of an operation that could block in production. Asserts that no lock is
+    /// held, and injects a panic if one is due.
     fn call(&self, what: &'static str) {
         places::assert_unlocked(what);
         self.world.run.reached_by_threads(what);
         if self.is_due(what, Failure::Panic) {
-            // Without the panic hook, which would end the search.
+            // Unlike `panic!`, this skips the panic hook, which would fail the model.
             std::panic::resume_unwind(Box::new(what));
         }
     }
 
-    /// The end of a batch of a state on disk.
+    /// Called when an on-disk state machine persists its state up to `index`. Asserts that the log
+    /// is already durable up to that index, and injects any failure that is due.
     fn end_batch(&self, index: u64) -> Result<(), StorageError> {
         assert!(
             index <= self.world.disk(self.id.0).log.last().index,
@@ -475,12 +495,12 @@ impl Host {
         self.write("ends a batch")
     }
 
-    /// A call that may also return an error.
+    /// Called at the start of a disk write. Injects a panic or a write error if one is due.
     fn write(&self, what: &'static str) -> Result<(), StorageError> {
         self.access(what, Failure::Error)
     }
 
-    /// A call of the state machine, which may panic or return an error.
+    /// Called at the start of a state machine operation. Injects a panic or an error if one is due.
     fn run_machine(&self, what: &'static str) -> io::Result<()> {
         self.call(what);
         if self.is_due(what, Failure::Machine) {
@@ -500,23 +520,25 @@ impl Host {
 }
 
 impl World {
-    /// Lets node `id` keep its state on disk, from its next start on. Returns that disk, which
-    /// a [copy](super::Cluster::prepared) of the cluster replaces.
+    /// Gives node `id` a state machine that persists its own state, from the node's next start on.
+    /// Returns that state machine's fake disk. The handle becomes stale if the cluster is then
+    /// [copied from the cache](super::Cluster::prepared), because the copy gets a new disk.
     pub(crate) fn state_on_disk(&self, id: u64) -> StateDisk {
         self.facts().states.entry(NodeId(id)).or_default().clone()
     }
 
-    /// Lets the nodes serve reads with a lease, from their next start on.
+    /// Enables lease reads for the nodes that start or restart after this call.
     pub(crate) fn use_leases(&self) {
         self.facts().leases = true;
     }
 
-    /// Lets the nodes check the process of their leader, from their next start on.
+    /// Enables the failure detector for the nodes that start or restart after this call.
     pub(crate) fn use_process_checks(&self) {
         self.facts().checks_processes = true;
     }
 
-    /// Drops the messages in one direction, or delivers them again. Returns the former setting.
+    /// Sets whether messages from node `from` to node `to` are dropped. The opposite direction is
+    /// not affected. Returns the previous setting.
     pub(crate) fn set_cut(&self, from: u64, to: u64, is_cut: bool) -> bool {
         let (link, cut) = ((NodeId(from), NodeId(to)), &mut self.facts().cut);
         if is_cut {
@@ -597,7 +619,8 @@ impl Storage for Hosted<ModelDisk> {
             thread::park();
         }
         self.0.assert_after("write", "load");
-        // The flag stays set after an error or a panic.
+        // Set `has_failed_write` now and clear it on success, so that it stays set after either an
+        // error or a panic.
         let has_failed = std::mem::replace(&mut self.0.record().has_failed_write, true);
         assert!(!has_failed, "the storage is called after a failed write");
         self.0.write("writes to the disk")?;
@@ -658,7 +681,8 @@ impl SnapshotStore for Host {
     fn open(&self, last: Position) -> Result<Box<dyn SnapshotData>, StorageError> {
         self.read("opens a snapshot")?;
         let _ordered = self.snapshots.lock();
-        // A storage may delete a snapshot as soon as its log names a later one.
+        // A real storage may delete a snapshot file as soon as a newer snapshot is recorded in its
+        // log, so treat the older file as gone.
         if last.index < self.world.facts().disks[&self.id].log.before().index {
             self.world.reached("a snapshot is gone");
             return Err(StorageError::new("a later snapshot has replaced it"));
@@ -690,7 +714,7 @@ impl SnapshotStore for Host {
 
     fn partial(&self) -> Option<PartialSnapshot> {
         self.assert_once("partial");
-        // This is the last call of a starting node to its storage.
+        // `partial` is the last storage method that a node calls during startup.
         self.record().is_loading = false;
         let partial = self.files.partial();
         partial.filter(|partial| partial.received < partial.head.length)

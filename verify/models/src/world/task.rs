@@ -26,19 +26,19 @@ struct Alarm(Mutex<Option<Promise<()>>>);
 impl Wake for Alarm {
     fn wake(self: Arc<Self>) {
         let alarm = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        // That ends the wait.
+        // Dropping the sender of the oneshot channel wakes the thread in `block_on`.
         drop(alarm);
     }
 }
 
-/// The code of a task.
+/// The future that a task runs.
 type Body = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A task. It starts when it is woken for the first time.
+/// An async task that is polled by whichever thread wakes it. It starts at the first wake-up.
 pub(crate) struct Task(Mutex<State>);
 
 struct State {
-    /// `None` during a poll, and after the end.
+    /// The task's future. `None` while it is being polled, and after it has completed.
     body: Option<Body>,
     woken: bool,
     is_paused: bool,
@@ -73,7 +73,8 @@ impl Task {
         self.state().has_ended
     }
 
-    /// Whether a thread is in a poll of it. Another thread sees that if the poll blocks.
+    /// Whether the task is in the middle of a poll. Another thread can observe this if the poll has
+    /// blocked.
     pub(crate) fn is_blocked(&self) -> bool {
         let state = self.state();
         state.body.is_none() && !state.has_ended

@@ -12,8 +12,9 @@ use crate::harness::{BARRIER, BarrierLock, Run, mode};
 use crate::history::Event;
 
 impl World {
-    /// A monitor with its own clock, which starts at zero. Threads may start by requesting it.
-    /// `show` describes the guarded data in a few words, for the diagram.
+    /// Creates a monitor with its own clock, which starts at zero. The harness holds its lock while
+    /// spawning the model's threads, so it can be the first lock that a thread takes. `show`
+    /// describes the guarded data in a few words, for the diagram.
     pub fn monitor<S: Guarded + Send + 'static>(
         &self,
         state: S,
@@ -25,7 +26,7 @@ impl World {
         self.named_monitor("", state, show)
     }
 
-    /// The same with a name, which the diagram writes before each critical section, as in
+    /// Like `monitor`, with a name that the diagram shows before each critical section, as in
     /// `server 1: count a vote`.
     pub fn named_monitor<S: Guarded + Send + 'static>(
         &self,
@@ -103,7 +104,7 @@ pub(super) struct JudgedMachine {
     node: NodeId,
     world: World,
     inner: Box<dyn StateMachine>,
-    /// The index of the last command that it got.
+    /// The log index of the last command that was applied.
     last: u64,
 }
 
@@ -133,7 +134,8 @@ impl JudgedMachine {
         self.last = at.index;
     }
 
-    /// The snapshot of the user's machine, after the index that it covers.
+    /// Prefixes the user's snapshot with the index of the last applied command, so that `restore`
+    /// can recover `self.last`.
     fn with_index(&self, snapshot: &[u8]) -> Bytes {
         [&self.last.to_be_bytes(), snapshot].concat().into()
     }
