@@ -43,47 +43,49 @@ use serde::{Deserialize, Serialize};
 use self::brute_force::Rules;
 use self::program::Program;
 
-/// The number of programs in a row of the table.
+/// The default number of random programs in one comparison of loom with the brute-force search.
 pub const PROGRAMS: u64 = 1_000;
-/// The seed of these programs.
+/// The default seed for generating the random programs.
 pub const SEED: u64 = 1;
 
-/// One comparison.
+/// The settings for one comparison of loom with the brute-force search.
 #[derive(Debug)]
 pub struct Check {
-    /// Its name.
+    /// The name that selects this check on the command line.
     pub name: &'static str,
     /// The property that it checks, as a sentence.
     pub property: &'static str,
-    /// Which runs include it.
+    /// How expensive the check is, which decides whether `cargo verify` runs it by default.
     pub size: Size,
-    /// The rules of the lock that it checks: their ids in `verify/report/data/rules.json`.
+    /// The IDs of the rules in `verify/report/data/rules.json` that this check covers.
     pub checks: &'static [&'static str],
-    /// The maximum number of preemptions in loom, if there is one.
+    /// Loom's preemption bound, or `None` for an unbounded search.
     pub bound: Option<usize>,
-    /// The rules of the brute-force search.
+    /// How mutexes and condition variables behave in the brute-force search.
     pub rules: Rules,
-    /// How many random programs are compared, if none differs.
+    /// How many random programs to compare. The check stops early at the first difference.
     pub programs: u64,
-    /// How loom's threads reach the start barrier of the harness, in programs that could be models.
+    /// Whether the main thread holds all locks while it spawns the other threads, as the harness
+    /// does. Applies only to programs that are shaped like a model (`Program::fits_barrier`).
     pub gate: Barrier,
-    /// A part of the expected message, if the check is wrong on purpose.
+    /// If the check is misconfigured on purpose, a substring of the message that it must fail with.
     pub finds: Option<&'static str>,
 }
 
-/// What the start barrier of the harness does while threads reach it.
+/// Whether newly spawned threads are held back until loom starts exploring interleavings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Barrier {
-    /// It holds all locks, so that each thread stops at its first one.
+    /// The main thread holds all locks while it spawns, so each new thread blocks at its first
+    /// lock.
     Held,
-    /// Nothing: some threads continue before exploring begins.
+    /// Deliberately wrong: no lock is held, so threads run ahead before loom starts exploring.
     Open,
 }
 
 #[doc(hidden)]
 pub use Barrier as Gate;
 
-/// The rules of the checks of the checker.
+/// The IDs of the rules in `verify/report/data/rules.json` that the audit of loom covers.
 #[doc(hidden)]
 pub const RULES: &[&str] = &["checker"];
 
@@ -99,16 +101,19 @@ const AGREES: Check = Check {
     finds: None,
 };
 
-/// Wrong on purpose, so that the brute-force search finds more than loom.
+/// The base for checks that are misconfigured on purpose, so that the brute-force search must find
+/// a state that loom does not.
 const MISSES: Check = Check {
     finds: Some("by brute force alone"),
     ..AGREES
 };
 
-/// The comparison in which loom does not order all locks.
+/// The name of the deliberately broken check in which loom does not reorder critical sections of
+/// different locks.
 const UNORDERED: &str = "checker-unordered-locks";
 
-/// All comparisons: one that must agree, and those that must not.
+/// All comparisons of loom with the brute-force search. The two searches must agree in the first
+/// two. The rest are broken on purpose, and must find a difference.
 pub const CHECKS: &[Check] = &[
     Check {
         name: "checker-agrees",
@@ -182,21 +187,22 @@ pub const CHECKS: &[Check] = &[
     },
 ];
 
-/// The argument with which this program runs programs for a [`Check`], one line of JSON each.
+/// The command-line flag that starts this binary as a worker for a [`Check`]. The worker reads
+/// generated programs from standard input, one line of JSON each.
 pub const WORKER: &str = "--worker";
 
-/// The result of one program.
+/// The result of comparing loom with the brute-force search on one program.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Verdict {
     /// How many executions loom ran.
     pub executions: u64,
-    /// How many interleavings exist.
+    /// How many interleavings the brute-force search counted.
     pub interleavings: u64,
-    /// Which goals the program reaches.
+    /// The features from `GOALS` that the program has.
     pub has: Vec<String>,
     /// The difference between the two searches, if there is one.
     pub difference: Option<String>,
-    /// Whether a deadlock has ended the process that ran it.
+    /// Whether the worker process is exiting because loom panicked, usually on a deadlock.
     pub gone: bool,
 }
 
@@ -207,15 +213,16 @@ pub struct Compared {
     pub executions: u64,
     /// How many programs were compared.
     pub programs: u64,
-    /// How many interleavings they have.
+    /// The total number of interleavings of those programs.
     pub interleavings: u64,
     /// How many programs reach each goal.
     pub goals: BTreeMap<&'static str, u64>,
-    /// The first difference.
+    /// The first difference that was found between loom and the brute-force search.
     pub difference: Option<String>,
 }
 
-/// What some of the programs must contain. Otherwise the comparison proves little.
+/// Features that must each occur in at least one of the random programs. Otherwise loom and the
+/// brute-force search might agree only because the programs are trivial.
 pub const GOALS: &[&str] = &[
     "a deadlock by the order of locks",
     "a lost wake-up",
@@ -232,8 +239,11 @@ pub const GOALS: &[&str] = &[
     "states that span several mutexes",
 ];
 
-/// Compares these programs of this seed until one differs. `progress` receives the number of
-/// executions. A difference is reported for the smallest program that still has one.
+/// Compares loom with the brute-force search on the random programs numbered `programs`, generated
+/// from `seed`. Stops at the first difference, and shrinks that program for the report.
+///
+/// `program` is the path of the worker executable. `progress` receives the number of executions so
+/// far.
 ///
 /// # Errors
 /// If the process that runs the programs cannot be started or does not reply.
@@ -270,7 +280,8 @@ pub fn compare(
     Ok(compared)
 }
 
-/// The smallest program that still has a difference, found by removing one step at a time.
+/// Shrinks `program` step by step, for as long as loom and the brute-force search still disagree on
+/// it. Returns the shrunken program and a description of the difference.
 fn shrink(
     worker: &mut Worker,
     mut program: Program,
@@ -287,7 +298,8 @@ fn shrink(
     }
 }
 
-/// The sentence for the summary, if these rows show that loom and the brute-force search agree.
+/// Returns a sentence for the run's summary if the results in `rows` show that loom and the
+/// brute-force search agree.
 pub fn agree(rows: &[&ModelRow]) -> Option<String> {
     let agrees = |check: &&Check| {
         let passed = |row: &&ModelRow| row.name == check.name && row.passed();
@@ -312,7 +324,7 @@ impl Compared {
         self.difference = self.difference.take().or(other.difference);
     }
 
-    /// The result as a sentence.
+    /// Describes the totals, and how many programs have each feature from `GOALS`.
     pub fn summary(&self) -> String {
         let goals = self.goals.iter();
         let has = goals.map(|(goal, times)| format!("  {:>6} have {goal}\n", thousands(*times)));
@@ -326,7 +338,8 @@ impl Compared {
     }
 }
 
-/// A process that runs programs. It is restarted after each deadlock.
+/// A child process that searches the generated programs. A deadlock under loom aborts the process,
+/// so it is restarted on demand.
 struct Worker {
     check: &'static Check,
     program: PathBuf,
@@ -347,7 +360,7 @@ impl Worker {
         command.args([WORKER, self.check.name]);
         command.args(std::env::args_os().find(|argument| argument == "--fresh-stacks"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        // The worker's panic hook reports loom's panic.
+        // Discard stderr, because the worker's panic hook reports loom's panics on stdout.
         command.stderr(Stdio::null());
         for name in loom_variables() {
             command.env_remove(name);

@@ -8,31 +8,32 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::program::{Op, Outcome, Program};
 
-/// The rules of the search: the correct ones, or with one rule broken, to test that the comparison
-/// notices it.
+/// How mutexes and condition variables behave in the search. All variants except `Right` differ
+/// from loom on purpose, to test that the comparison with loom notices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rules {
-    /// A mutex excludes other threads. To wait releases the mutex and sleeps in one step. A
-    /// broadcast wakes all sleeping threads, and nothing else wakes a thread.
+    /// The correct behaviour. A mutex excludes other threads, and a wait atomically releases the
+    /// mutex and sleeps. A broadcast wakes all waiters, and there are no spurious wake-ups.
     Right,
     /// A mutex does not exclude other threads.
     NoExclusion,
     /// A broadcast wakes one thread.
     WakesOne,
-    /// To wait releases the mutex in one step and sleeps in the next.
+    /// A wait releases the mutex and goes to sleep in two separate steps, so it can miss a
+    /// broadcast.
     SleepsLate,
     /// A sleeping thread may wake up without a broadcast.
     WakesForNothing,
 }
 
-/// The result of running a program in every way.
+/// The result of running a program in every interleaving.
 #[derive(Clone, Debug, Default)]
 pub struct Explored {
     /// All final states.
     pub outcomes: BTreeSet<Outcome>,
-    /// How many states there are.
+    /// The number of distinct states visited.
     pub states: u64,
-    /// How many interleavings, each from the beginning to its end.
+    /// The number of complete interleavings.
     pub interleavings: u128,
 }
 
@@ -43,13 +44,13 @@ impl Explored {
     }
 }
 
-/// Runs `program` in every way.
+/// Runs `program` in every interleaving.
 pub fn explore(program: &Program, rules: Rules) -> Explored {
     explore_and_observe(program, rules).0
 }
 
-/// The same, with the guarded numbers of each state in which no mutex is held. An invariant over
-/// several locks can observe these.
+/// Runs `program` in every interleaving. Also returns the mutexes' values in every state in which
+/// no mutex is held. These are the states that an invariant spanning several locks can observe.
 pub(super) fn explore_and_observe(program: &Program, rules: Rules) -> (Explored, BTreeSet<String>) {
     let mut search = Search {
         program,
@@ -103,13 +104,14 @@ struct Thread {
 enum Is {
     /// Not spawned yet.
     Unborn,
-    /// At its next step.
+    /// Running, or finished if it has no steps left.
     Awake,
-    /// It has released the mutex and does not sleep yet. Only if that rule is broken.
+    /// Inside a wait, with the mutex released but not yet asleep. Occurs only with
+    /// `Rules::SleepsLate`.
     Drowsy,
-    /// Asleep on the condition variable of its step.
+    /// Asleep on a condition variable.
     Asleep,
-    /// Woken up, and waits for the mutex.
+    /// Woken from a wait, but has yet to reacquire the mutex.
     Woken,
 }
 
@@ -126,7 +128,8 @@ impl Search<'_> {
         if let Some(&known) = self.seen.get(&state) {
             return known;
         }
-        // With a broken rule, a thread can run in a circle, which is not counted.
+        // With spurious wake-ups, a path can lead back to this state. Mark the state as visited
+        // now, so that such a cycle ends the recursion and counts as zero interleavings.
         self.seen.insert(state.clone(), 0);
         let mut next = Vec::new();
         for t in 0..state.threads.len() {
@@ -156,7 +159,8 @@ impl Search<'_> {
         }
     }
 
-    /// The state after the next step of thread `t`. `None` if it has none now.
+    /// The state after the next step of thread `t`. `None` if the thread is blocked, finished or
+    /// not yet spawned.
     fn step(&self, state: &State, t: usize) -> Option<State> {
         let op = *self.program.threads[t].get(usize::from(state.threads[t].step))?;
         let mut next = state.clone();
@@ -279,14 +283,13 @@ mod tests {
 
     #[test]
     fn interleavings_are_counted_and_not_only_states() {
-        // Each worker has three steps. The second one is spawned before the first can run, or after
-        // one to three of its steps.
+        // The two workers have two steps each, on different mutexes, so they never block each
+        // other.
         let read: &[Op] = &[Lock(0), Unlock(0)];
         let other: &[Op] = &[Lock(1), Unlock(1)];
         let found = run(2, &[], &[&[Spawn(1), Spawn(2)], read, other]);
-        // 4! / (2! 2!) = 6 after both spawns; with the second spawn after k steps of the first, one
-        // is born in between. Sequences of "spawn 2" followed by two steps, merged with two steps
-        // of thread 1: 5! / (3! 2!) = 10.
+        // After `Spawn(1)`, the two steps of thread 1 interleave freely with a sequence of three:
+        // `Spawn(2)` and the two steps of thread 2. That gives 5! / (3! 2!) = 10 interleavings.
         assert_eq!(found.interleavings, 10);
     }
 

@@ -34,14 +34,14 @@ use crate::harness::waits::{self, Wait};
 use crate::harness::{conflicts, exhaust, locked};
 use crate::in_process::panic_message;
 
-/// How often the reaper yields before it concludes that no thread can run. Four threads have at
-/// most three steps each between two counted ones (a wait: to sleep, to be woken, to get the
-/// mutex).
+/// How many times the main thread yields without seeing progress before it concludes that the other
+/// threads are deadlocked. There are at most four of them, and each needs at most three scheduling
+/// steps to make progress (in a wait: sleep, wake, and reacquire the mutex).
 const MAX_IDLE_YIELDS: usize = 16;
 
 thread_local! {
-    /// The mutexes that are held. All threads of a search run on one system thread, so the
-    /// reaper can find them here.
+    /// The guard of each mutex that is currently held. Loom runs all threads on one OS thread, so
+    /// the main thread can drop these guards to free deadlocked threads.
     static HELD: RefCell<Vec<Option<MutexGuard<'static, u8>>>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -52,12 +52,12 @@ static NOW: Plain<Option<Searched>> = Plain::new(None);
 struct Searched {
     program: Arc<Program>,
     expected: Arc<Explored>,
-    /// Whether a deadlock is expected.
+    /// Whether this search is expected to end with loom reporting a deadlock.
     to_the_deadlock: bool,
     orders_all_locks: bool,
-    /// The guarded numbers whenever no mutex was held.
+    /// The values of all mutexes, recorded at each point at which no mutex was held.
     observed: Arc<Plain<BTreeSet<String>>>,
-    /// Whether the harness has repeated a search on loom's `Condvar`.
+    /// Whether a broadcast without the mutex made the harness rerun a search with loom's `Condvar`.
     fell_back: Arc<AtomicBool>,
     executions: Arc<AtomicU64>,
     outcomes: Arc<Plain<BTreeSet<Outcome>>>,
@@ -69,7 +69,7 @@ struct Searched {
 struct Progress {
     values: Vec<u8>,
     seen: Vec<Vec<u8>>,
-    /// The step of each thread. `None` after its end.
+    /// The index of each thread's current operation, or `None` once the thread has finished.
     at: Vec<Option<u8>>,
     steps: u64,
 }
@@ -136,7 +136,8 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
     }
     let both = |wait| ways.iter().map(move |&way| (way, wait));
     let mut searches = Vec::from_iter(waits.into_iter().flat_map(both).map(|how| (how, false)));
-    // The other comparisons are wrong in other ways.
+    // With several mutexes, add a search that also compares the intermediate states. Of the
+    // deliberately broken checks, only `UNORDERED` needs this search to expose its fault.
     if searched.program.mutexes > 1 && (check.finds.is_none() || check.name == UNORDERED) {
         searches.push(((ways[ways.len() - 1], Wait::WithoutRepeats), true));
     }
@@ -161,7 +162,8 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
         searched.to_the_deadlock = true;
         let how = (Way::Free, Wait::WithoutRepeats);
         search(&searched, check.bound, how, false);
-        // The search ends with a panic or not at all.
+        // Loom reports a deadlock by panicking, which aborts this process. So if `search` returns,
+        // loom has missed the deadlock.
         verdict = searched.verdict();
         verdict.difference =
             Some("a deadlock is found by brute force alone: loom reports none".into());
@@ -169,7 +171,8 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
     verdict
 }
 
-/// Loom panicked.
+/// Builds the verdict after loom has panicked with `message`. An expected deadlock is not a
+/// difference, provided that the brute-force search found the same final state.
 fn broke(message: &str) -> Verdict {
     let Some(searched) = locked(&NOW).take() else {
         return Verdict {
@@ -215,7 +218,8 @@ fn differ<T: Ord + Display>(loom: &BTreeSet<T>, brute: &BTreeSet<T>) -> Option<S
     (!text.is_empty()).then(|| text.trim_end().into())
 }
 
-/// Whether a thread requests a mutex while it holds one. Loom does not switch between two releases.
+/// Whether any thread locks a mutex while holding another. The intermediate states of such a
+/// program cannot be compared, because loom does not switch threads between two unlocks.
 fn nests(program: &Program) -> bool {
     program.threads.iter().any(|thread| {
         let locks = (thread.iter()).filter(|op| matches!(op, Op::Lock(_) | Op::Unlock(_)));
@@ -234,7 +238,7 @@ impl Searched {
         }
     }
 
-    /// Which of the [`super::GOALS`] it reaches.
+    /// Which of the features in [`super::GOALS`] the program has.
     fn has(&self) -> BTreeSet<&'static str> {
         let program = &self.program;
         let waits = |op: &Op| matches!(op, Op::Wait(_) | Op::WaitIf(..) | Op::WaitWhile(..));
@@ -308,14 +312,15 @@ impl Searched {
 /// How a program starts.
 #[derive(Clone, Copy)]
 enum Way {
-    /// The first thread spawns the others, and everything is explored.
+    /// The first thread spawns the others, and loom explores interleavings from the very start.
     Free,
-    /// As in a model.
+    /// As in a model, loom starts exploring only after all threads have been spawned.
     AtBarrier(Barrier),
 }
 
-/// Searches one program, with the harness's choice of the wait. Returns whether loom reports a
-/// complete search, with the number of executions that ran.
+/// Searches one program with the condition variable that `wait` selects, falling back to loom's
+/// `Condvar` as the harness does. Returns true if loom reports a complete search, and its iteration
+/// count matches the number of executions that ran.
 fn search(
     searched: &Searched,
     bound: Option<usize>,
@@ -364,8 +369,8 @@ fn complete(searched: &Searched, bound: Option<usize>, way: Way, reaps: bool) ->
 /// One execution.
 struct Run {
     program: Arc<Program>,
-    /// Leaked, because the reaper keeps guards longer than the threads that acquired them: a
-    /// few hundred bytes per execution, until the process ends.
+    /// The mutexes are leaked to make their guards `'static`, so that the main thread can drop the
+    /// guards of deadlocked threads. This costs a few hundred bytes per execution.
     mutexes: Vec<&'static Mutex<u8>>,
     condvars: Vec<&'static Condvar>,
     progress: Arc<Plain<Progress>>,
@@ -413,7 +418,7 @@ impl Run {
         self.running.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// The thread reached its end.
+    /// Marks thread `t` as finished. The last thread to finish records the final state.
     fn end(&self, t: usize) {
         let mut progress = locked(&self.progress);
         progress.at[t] = None;
@@ -422,7 +427,8 @@ impl Run {
         }
     }
 
-    /// Runs its steps. `None` if the reaper ended it.
+    /// Runs the operations of thread `t`. Returns `None` if the thread was deadlocked and the main
+    /// thread has told it to exit.
     fn steps(self: &Arc<Run>, t: usize) -> Option<()> {
         let mut children = BTreeMap::new();
         let mut read = 0;
@@ -485,7 +491,8 @@ impl Run {
         Some(())
     }
 
-    /// The guard of a mutex that is about to be released.
+    /// Takes the guard of `mutex` out of `HELD`, so that the caller can release it. If no other
+    /// mutex is held, records the current values as a state that an invariant could observe.
     fn observe_and_take(&self, mutex: u8) -> MutexGuard<'static, u8> {
         let guard = HELD.with_borrow_mut(|held| held[usize::from(mutex)].take());
         if HELD.with_borrow(|held| held.iter().all(Option::is_none)) {
@@ -498,7 +505,7 @@ impl Run {
         self.with(self.program.condvars[usize::from(condvar)], |value| *value)
     }
 
-    /// Changes the value behind this mutex, which is held.
+    /// Runs `work` on the value guarded by `mutex`, which the current thread must hold.
     fn with<R>(&self, mutex: u8, work: impl FnOnce(&mut u8) -> R) -> R {
         HELD.with_borrow_mut(|held| {
             let value = held[usize::from(mutex)].as_mut().expect("it is held");
@@ -508,8 +515,9 @@ impl Run {
         })
     }
 
-    /// The start barrier, as in `harness::execute`: the main thread, which only spawns in such a
-    /// program, holds all locks while the others reach them.
+    /// Starts the threads as `harness::execute` does. With `Barrier::Held`, the main thread holds
+    /// all mutexes until each new thread has blocked on its first one. This replaces the program's
+    /// thread 0, which must do nothing but spawn.
     fn pass_barrier(self: &Arc<Run>, barrier: Barrier) {
         stop_exploring();
         let held: Vec<_> = match barrier {
@@ -521,7 +529,7 @@ impl Run {
             self.running.fetch_add(1, Ordering::Relaxed);
             spawn("child", move || there.begin(t)).expect("loom gives threads");
         }
-        // Its own steps are done.
+        // Thread 0 consists only of the spawns above, so it has finished.
         self.end(0);
         self.running.fetch_sub(1, Ordering::Relaxed);
         checker::yield_now();
@@ -529,8 +537,8 @@ impl Run {
         explore();
     }
 
-    /// The main thread of a program that can deadlock: records and ends the threads that wait for
-    /// ever.
+    /// Runs on the main thread, and yields until all other threads have exited. If they stop making
+    /// progress, records the deadlock as a final state and makes them exit.
     fn reap_when_stuck(&self) {
         let (mut idle, mut known) = (0, 0);
         while self.running.load(Ordering::Relaxed) > 0 {
@@ -554,7 +562,8 @@ impl Run {
         let held =
             HELD.with_borrow_mut(|held| held.iter_mut().map(Option::take).collect::<Vec<_>>());
         drop(held);
-        // With the mutex, so that the search does not fall back to loom's `Condvar`.
+        // Hold the mutex during each broadcast. A broadcast without it would make the harness rerun
+        // the search with loom's `Condvar`.
         for (condvar, &mutex) in self.condvars.iter().zip(&self.program.condvars) {
             let _guard = self.mutexes[usize::from(mutex)].lock();
             condvar.notify_all();

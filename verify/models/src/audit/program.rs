@@ -5,28 +5,28 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// One step of a thread. A mutex guards one small number, and a condition variable belongs to one
-/// mutex.
+/// One step of a thread. The first field is the index of a mutex, condition variable or thread.
+/// Each mutex guards one `u8`, and each condition variable belongs to one mutex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op {
     /// Locks this mutex.
     Lock(u8),
-    /// Unlocks it.
+    /// Unlocks this mutex.
     Unlock(u8),
     /// Reads the guarded number. The result is part of the final state.
     Read(u8),
     /// Sets the guarded number.
     Write(u8, u8),
-    /// Adds one to it.
+    /// Increments the guarded number.
     Add(u8),
-    /// Sets it to the number that this thread read last, plus one. In a separate section, this
-    /// loses updates.
+    /// Sets the guarded number to the value that this thread last read, plus one. If that read was
+    /// in an earlier critical section, this can lose another thread's update.
     Put(u8),
     /// Waits on this condition variable, without a condition.
     Wait(u8),
-    /// Waits on it once if the guarded number has this value.
+    /// Waits once on this condition variable if the guarded number equals the second field.
     WaitIf(u8, u8),
-    /// Waits on it while the guarded number has this value.
+    /// Waits on this condition variable for as long as the guarded number equals the second field.
     WaitWhile(u8, u8),
     /// Wakes all threads that wait on this condition variable, with or without its mutex.
     Broadcast(u8),
@@ -65,12 +65,13 @@ impl Outcome {
     }
 }
 
-/// The maximum number of orders of the visible steps, if no thread had to wait. It keeps a search
-/// short.
+/// Generated programs are discarded if their estimated number of interleavings (see `orders`)
+/// exceeds this limit. This keeps each search short.
 const MAX_ORDERS: u64 = 600;
 
 impl Program {
-    /// Program number `which` of this seed.
+    /// Generates the random program numbered `which`. The same arguments always give the same
+    /// program.
     pub fn draw(seed: u64, which: u64) -> Program {
         let mut rng = fastrand::Rng::with_seed(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ which);
         loop {
@@ -88,8 +89,8 @@ impl Program {
         }
     }
 
-    /// Several threads wait on the same condition variable, and another one wakes them, which
-    /// rarely happens by chance.
+    /// Generates a program that is likely to have several threads waiting on one condition
+    /// variable, and another thread waking them. Fully random programs rarely have this shape.
     fn of_waiters(rng: &mut fastrand::Rng) -> Program {
         let mutexes = 1 + rng.u8(..2);
         let program = Program {
@@ -146,8 +147,8 @@ impl Program {
             let worker = (0..sections).flat_map(|_| program.section(rng)).collect();
             program.threads.push(worker);
         }
-        // Usually the first thread spawns all others at its start. It may hold a lock, or one
-        // worker may spawn the next.
+        // Usually thread 0 begins by spawning all workers. Occasionally it holds a lock while doing
+        // so, or leaves it to worker 1 to spawn the last worker.
         let mut main: Vec<Op> = (1..=workers).map(Op::Spawn).collect();
         if rng.u8(..6) == 0 {
             main.pop();
@@ -176,7 +177,8 @@ impl Program {
         program
     }
 
-    /// A critical section, possibly with a nested one, possibly with a broadcast after it.
+    /// Generates a random critical section, which may lock a second mutex and may be followed by a
+    /// broadcast.
     fn section(&self, rng: &mut fastrand::Rng) -> Vec<Op> {
         let outer = rng.u8(..self.mutexes);
         let mut ops = vec![Op::Lock(outer)];
@@ -205,7 +207,7 @@ impl Program {
         ops
     }
 
-    /// A step while this mutex is held.
+    /// Generates a random operation for a thread that holds the mutex `held`.
     fn inner(&self, rng: &mut fastrand::Rng, held: u8) -> Op {
         let mut own = (0..self.condvars.len() as u8).collect::<Vec<_>>();
         own.retain(|&condvar| self.condvars[usize::from(condvar)] == held);
@@ -232,7 +234,8 @@ impl Program {
         rng.u8(..self.condvars.len() as u8)
     }
 
-    /// The number of possible orders of the visible steps, if no thread had to wait.
+    /// Estimates the size of a search: the number of ways to interleave the threads' locks, waits,
+    /// broadcasts and joins, assuming that no thread ever blocks.
     fn orders(&self) -> u64 {
         let visible = |op: &Op| match op {
             Op::Lock(_) | Op::Broadcast(_) | Op::Join(_) => 1,
@@ -251,8 +254,9 @@ impl Program {
         orders
     }
 
-    /// Whether the program is valid: each thread holds what it uses, releases what it holds, is
-    /// spawned once, and is joined by the thread that spawned it.
+    /// Whether the program is well-formed. A thread must hold a mutex to use its value or wait on
+    /// it, and must release all its mutexes. Each thread except thread 0 must be spawned exactly
+    /// once, and may be joined only by its parent.
     pub fn is_sound(&self) -> bool {
         let mut spawned = vec![0; self.threads.len()];
         for thread in &self.threads {
@@ -296,8 +300,8 @@ impl Program {
             .all(|(t, &times)| times == u32::from(t > 0))
     }
 
-    /// Whether it could be a model: one thread spawns the others and does nothing else, and each of
-    /// those starts with a lock.
+    /// Whether the threads can be started the way the harness starts a model's: thread 0 spawns all
+    /// the others and does nothing else, and each of them begins by locking a mutex.
     pub fn fits_barrier(&self) -> bool {
         let (first, others) = self.threads.split_first().expect("there is a first thread");
         let spawns = first.iter().all(|op| matches!(op, Op::Spawn(_)));
@@ -305,7 +309,8 @@ impl Program {
         spawns && first.len() == others.len() && begins.all(|op| matches!(op, Some(Op::Lock(_))))
     }
 
-    /// Slightly smaller programs: without one step, one pair of lock and unlock, or one thread.
+    /// Returns the candidates for shrinking: all valid programs that result from removing one step,
+    /// one lock/unlock pair, or one thread.
     pub fn smaller(&self) -> Vec<Program> {
         let mut all = Vec::new();
         for t in 1..self.threads.len() {

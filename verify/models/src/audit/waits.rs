@@ -16,30 +16,31 @@ use crate::harness::{Combinations, Model, Size, Start};
 use crate::lock_order::{self, Orders};
 use crate::world::World;
 
-/// One comparison.
+/// One comparison of loom's `Condvar` with Biglock's replacement.
 pub struct Comparison {
     pub name: &'static str,
     pub property: &'static str,
     pub subject: Subject,
-    /// The wait that is compared with loom's.
+    /// The condition variable implementation to compare with loom's `Condvar`.
     wait: Wait,
-    /// A part of the expected message, if the wait is wrong on purpose.
+    /// If `wait` is unsound on purpose, a substring of the message that the comparison must fail
+    /// with.
     pub finds: Option<&'static str>,
 }
 
 /// What a comparison searches.
 #[derive(Clone, Copy)]
 pub enum Subject {
-    /// Every [`PARTS`]th of the default models and of the good programs of the course, from this
-    /// position on.
+    /// One shard of the default models and the course's correct example programs: every [`PARTS`]th
+    /// one, starting at this index.
     Part(usize),
-    /// The model or the program of the course with this name.
+    /// The model, or example program from the course, that has this name.
     Named(&'static str),
-    /// [`UNGUARDED`].
+    /// The model [`UNGUARDED`], which broadcasts without holding the mutex.
     Unguarded,
 }
 
-/// The models are divided, so that several cores can compare them.
+/// The number of shards into which the models are split, so that they can be compared in parallel.
 pub const PARTS: usize = 4;
 
 const MODEL: &str = "a model with several threads";
@@ -56,7 +57,8 @@ const fn part(name: &'static str, position: usize) -> Comparison {
     }
 }
 
-/// All comparisons: those that must agree, and those that must not.
+/// All comparisons of the two condition variables. Those that set `finds` are broken on purpose,
+/// and must find a difference.
 pub const COMPARISONS: &[Comparison] = &[
     part("checker-condvar-1", 0),
     part("checker-condvar-2", 1),
@@ -85,20 +87,23 @@ pub const COMPARISONS: &[Comparison] = &[
     },
 ];
 
-/// The sums of a comparison.
+/// The running totals of a comparison.
 #[derive(Clone, Copy, Default)]
 pub struct Sums {
-    /// Of all searches.
+    /// The number of executions in all searches, including single-threaded ones that were not
+    /// compared.
     pub executions: u64,
     models: u64,
     combinations: u64,
     orders: u64,
-    /// Of the searches that were compared: with the other wait, and with loom's.
+    /// The number of executions in the compared searches: first with Biglock's condition variable,
+    /// then with loom's.
     compared: [u64; 2],
 }
 
 impl Sums {
-    /// The sums as goals, so that a comparison of nothing fails.
+    /// Reports the totals as reachability goals. A goal with a count of zero fails the check, so it
+    /// cannot pass without having compared anything.
     pub fn goals(&self) -> BTreeMap<String, u64> {
         let goals = [
             (MODEL, self.models),
@@ -112,7 +117,7 @@ impl Sums {
 }
 
 impl Comparison {
-    /// Which runs include it.
+    /// How expensive the comparison is, which decides whether `cargo verify` runs it by default.
     pub fn size(&self) -> Size {
         match self.subject {
             Subject::Part(_) => Size::Larger,
@@ -120,8 +125,8 @@ impl Comparison {
         }
     }
 
-    /// Compares the waits on one model and adds to `sums`. `progress` receives the number of all
-    /// executions.
+    /// Searches `model` with both condition variables, compares the lock orders, and adds the
+    /// counts to `sums`. `progress` receives the total number of executions so far.
     ///
     /// # Errors
     /// The first difference, or a search that was not completed.
@@ -149,7 +154,8 @@ impl Comparison {
         Ok(())
     }
 
-    /// Compares the waits on the current combination, unless a single thread runs in it.
+    /// Compares the two condition variables on the model's current combination of choices. Skips
+    /// the combination if at most one thread takes locks.
     fn compare(&self, combinations: &Combinations, sums: &mut Sums) -> Result<(), String> {
         let search = |wait| {
             let before = combinations.executions();
@@ -174,7 +180,8 @@ impl Comparison {
     }
 }
 
-/// The sentence for the summary, if these rows show that both waits agree in all default models.
+/// Returns a sentence for the run's summary if the results in `rows` show that both condition
+/// variables reach the same lock orders in all default models.
 pub fn agree(rows: &[ModelRow]) -> Option<String> {
     let parts = COMPARISONS
         .iter()
@@ -204,8 +211,9 @@ fn only_in(these: &Orders, those: &Orders, how: &str) -> Result<(), String> {
     ))
 }
 
-/// A program in which the wait without repeats would miss an order: the sleeper locks after the
-/// first section of the waker, but sleeps before its broadcast.
+/// A model that broadcasts without holding the mutex, which makes Biglock's replacement for loom's
+/// `Condvar` miss an interleaving. In that interleaving, the sleeper takes the lock and starts to
+/// wait between the main thread's first unlock and its first broadcast.
 pub const UNGUARDED: Model = Model {
     name: "a broadcast without the mutex",
     threads: 2,

@@ -15,7 +15,7 @@ use crate::world::World;
 const YIELDER: &str = "the thread that has yielded is first";
 const OTHER: &str = "the other thread is first";
 
-/// A check of the checker that runs as a model.
+/// A model that tests the harness itself: after a yield, either thread must be able to win a lock.
 pub const LONE_YIELD: Model = Model {
     name: "checker-lone-yield",
     property: "a thread that has yielded while no other could run can still win the next lock",
@@ -30,7 +30,8 @@ fn lone_yield(world: &World) {
     let first = Arc::new(Mutex::new(None));
     let (there, held) = (first.clone(), first.lock());
     let other = spawn("other", move || _ = there.lock().get_or_insert(OTHER));
-    // The other thread runs to the lock. At the second yield, it is blocked there.
+    // The first yield lets the other thread run until it blocks on the lock. The second is the case
+    // under test: a yield while no other thread can run.
     world.settle();
     world.settle();
     drop(held);
