@@ -1,9 +1,9 @@
-//! Programs from the course MIT 6.824, lectures 2 and 5, as models. `cargo verify course` measures
-//! whether each is wrong, correct but wasteful, or good, and prints the conclusion of the lecture.
+//! Example programs from lectures 2 and 5 of the course MIT 6.824, as loom models.
+//! `cargo verify course` classifies each as wrong, correct but wasteful, or good, and prints the
+//! lecture's conclusion. `--show` adds the diagrams.
 //!
-//! Each file is one lesson that can be read from top to bottom. `cargo verify course` runs all of
-//! them, and `--show` prints the diagrams. They use Biglock's lock, [`Monitor`], so a program that
-//! holds here holds in every interleaving of the real lock.
+//! Each file is one lesson that can be read from top to bottom. The programs use Biglock's lock,
+//! [`Monitor`], so a program that passes here is correct in every interleaving of the real lock.
 //!
 //! | lesson | topic |
 //! |---|---|
@@ -66,33 +66,34 @@ pub struct Lesson {
     pub model: Model,
     /// What the lecture concludes, as one sentence.
     pub conclusion: &'static str,
-    /// The lesson without the line that this one teaches. `None` if this one lacks it.
+    /// For a correct program, the name of the flawed version that it fixes. `None` if this program
+    /// is itself flawed.
     pub twin: Option<&'static str>,
-    /// If it lacks the line: a part of the message with which the search must fail.
+    /// For a flawed program, a substring of the message that its search must fail with.
     pub finds: Option<&'static str>,
 }
 
 impl Lesson {
-    /// With this conclusion of the lecture.
+    /// Sets the conclusion that the lecture draws from this program.
     const fn lecture(mut self, conclusion: &'static str) -> Lesson {
         self.conclusion = conclusion;
         self
     }
 
-    /// With these rules in place of those of its chapter.
+    /// Sets the IDs of the rules that this program covers, overriding the default for its file.
     const fn rules(mut self, rules: &'static [&'static str]) -> Lesson {
         self.model.rules = rules;
         self
     }
 
-    /// In one thread, without any lock.
+    /// Marks the program as single-threaded, so that the harness spawns no threads for it.
     const fn serial(mut self) -> Lesson {
         self.model.start = Start::Free;
         self
     }
 }
 
-/// All of them, in the order of the table.
+/// All programs of the course, in the order of the table in this module's documentation.
 pub fn all() -> impl Iterator<Item = &'static Lesson> {
     [
         bank::LESSONS,
@@ -118,12 +119,13 @@ pub fn all() -> impl Iterator<Item = &'static Lesson> {
     .flatten()
 }
 
-/// The programs of one file, with the rules that they check.
+/// A builder for the programs of one file. It holds the IDs of the rules in
+/// `verify/report/data/rules.json` that they cover.
 struct Chapter(&'static [&'static str]);
 
 impl Chapter {
-    /// A program with the line that the lecture teaches. No execution may fail. `twin` is the
-    /// lesson without this line.
+    /// Declares a correct program, which must pass in every execution. `twin` names the flawed
+    /// version that lacks the fix taught in the lecture.
     const fn lesson(
         self,
         name: &'static str,
@@ -148,7 +150,8 @@ impl Chapter {
         }
     }
 
-    /// A program without this line. An execution must fail with this message.
+    /// Declares a deliberately flawed program. Some execution must fail with a message that
+    /// contains `finds`.
     const fn flawed(
         self,
         name: &'static str,
@@ -170,14 +173,14 @@ impl Chapter {
 pub enum Verdict {
     /// In some execution, its result is wrong or a thread never ends.
     Wrong,
-    /// Its result is right in every execution, but in some it works for nothing or loses time.
+    /// The result is always correct, but some execution does needless work or is needlessly slow.
     Wasteful,
-    /// It is right in every execution, and the search for [`Waste`] found none.
+    /// The result is always correct, and no [`Waste`] was found.
     Good,
 }
 
 impl Verdict {
-    /// The verdict after a complete search, or after one that ended with this message.
+    /// Derives the verdict from a search's failure message, which is `None` if the search passed.
     pub fn of(failure: Option<&str>) -> Verdict {
         match failure {
             None => Verdict::Good,
@@ -197,36 +200,38 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// How a message about waste starts.
+/// The prefix of failure messages that report inefficiency rather than a wrong result.
 const WASTE: &str = "waste: ";
 
-/// Searches for waste.
+/// Detects *waste*: needless work or delay, such as busy waiting.
 ///
-/// A program that measures its waste is searched twice. The first search allows waste, so only a
-/// wrong result or a thread that never ends can fail it. In the second one, the first waste fails.
-/// So a wasteful program is proven right before its waste is shown, and a good program has none.
+/// A program that uses this type is searched twice. The first search ignores waste, and fails only
+/// on a wrong result or a thread that never ends. The second also fails on any waste. A program is
+/// therefore reported as wasteful only after it has been shown to be correct.
 #[derive(Clone, Copy)]
 pub struct Waste {
     is_allowed: bool,
 }
 
 impl Waste {
-    /// Starts both searches. Must be the first choice of a body: all combinations of the later ones
-    /// are searched before this one changes.
+    /// Makes the harness search the model twice, first allowing waste and then forbidding it. Call
+    /// this before any other `World::choose`. The first choice changes last, so all other choices
+    /// are then checked for correctness before waste can fail the model.
     pub fn search(world: &World) -> Waste {
         let is_allowed = world.choose([true, false]);
         Waste { is_allowed }
     }
 
-    /// Fails in the second search if there is waste. `what` describes it.
+    /// Panics if `is_waste` is true and the current search forbids waste. `what` describes the
+    /// waste.
     #[track_caller]
     pub fn check(self, is_waste: bool, what: &str) {
         assert!(self.is_allowed || !is_waste, "{WASTE}{what}");
     }
 }
 
-/// The lock of a program, with a name for the diagram. Its threads wait there until all of them
-/// have started.
+/// Creates a lock that guards `state`, and appears as `name` in the diagram. The harness holds the
+/// lock until it has spawned all of the program's threads.
 pub fn lock<S: State>(world: &World, name: &'static str, state: S) -> Lock<S> {
     world.named_monitor(name, Held::new(state), Held::show)
 }

@@ -1,10 +1,10 @@
 //! The second bug in the lecture's Raft: votes are counted as if nothing had happened since they
 //! were requested.
 //!
-//! Server 1 requests votes for term 1, with one thread per server. Its lock is free while it waits.
-//! Meanwhile server 2 can request and get votes for term 2, and server 1 can run into its timeout
-//! and start a second election, also in term 2. Then a vote of term 1 arrives and completes a
-//! majority for an election that is over. The rule: after locking again, check again.
+//! Server 1 requests votes for term 1, with one thread per peer, and releases its lock while it
+//! waits. Meanwhile server 2 can win term 2, and server 1 can time out and also campaign in term 2.
+//! A late vote from term 1 then completes server 1's majority, so term 2 has two leaders. The rule:
+//! recheck your assumptions after reacquiring a lock.
 //!
 //! It is not enough to check that the server is still a candidate, because it may be a candidate in
 //! a later term. It is enough to check that its term is still the term of the vote.
@@ -19,7 +19,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["lock-5"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-ballot-broken",
@@ -119,15 +119,15 @@ impl Server {
 /// Whether a server may count a vote that was requested in this term.
 type Check = fn(&Server, term: u64) -> bool;
 
-/// A server requests votes and counts them. It holds no lock meanwhile: the handler acquires the
-/// other server's lock, and counting acquires its own.
+/// A server that requests and counts votes. It does not hold its own lock during a request, which
+/// takes the voter's lock. It takes its own lock afterwards, to count the vote.
 #[derive(Clone)]
 struct Candidate {
     id: u64,
     own: Lock<Server>,
     check: Check,
     world: World,
-    /// The leader of each term, for the check. Not part of the program.
+    /// The leader of each term. Used only by the model's assertions, not by the example program.
     leaders: Arc<Mutex<BTreeMap<u64, u64>>>,
 }
 
@@ -164,8 +164,9 @@ impl Candidate {
     }
 }
 
-/// Server 1 has started an election, with a thread for each of the others. Its timeout may come
-/// before the votes. Server 2 starts an election at any moment.
+/// Server 1 has started an election, and asks each peer for its vote on a separate thread. Its
+/// election timeout can expire before the votes arrive, and server 2 can start its own election at
+/// any moment.
 fn elect(world: &World, check: Check) {
     let names = ["server 1", "server 2", "server 3"];
     let [one, two, three] = names.map(|name| lock(world, name, Server::default()));
@@ -186,7 +187,7 @@ fn elect(world: &World, check: Check) {
     }
     let again = one.clone();
     world.thread("timeout of 1", move |outside| {
-        // Its requests of term 2 are lost.
+        // Server 1 campaigns again, but asks nobody, as if its new vote requests were lost.
         again.enter(outside, "campaign", |server| {
             if server.role != Role::Leader {
                 server.campaign(1);

@@ -11,7 +11,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["lock-2", "invariants"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES
         .flawed(
@@ -48,7 +48,8 @@ impl State for Bank {
     }
 }
 
-/// Transfers one from Alice to Bob, or back.
+/// Transfers one unit of money from Alice to Bob if `to_bob` is true, and otherwise from Bob to
+/// Alice.
 type Transfer = fn(&Lock<Bank>, &mut Outside, to_bob: bool);
 
 fn in_two_sections(bank: &Lock<Bank>, outside: &mut Outside, to_bob: bool) {

@@ -12,7 +12,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["lock-4"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-call-broken",
@@ -74,8 +74,9 @@ fn call(other: &Lock<Server>, outside: &mut Outside, term: u64, candidate: u64) 
 /// Starts an election and requests the other server's vote. Returns whether it was granted.
 type Campaign = fn(&Lock<Server>, &Lock<Server>, &mut Outside, id: u64) -> bool;
 
-/// This version must claim the permission to call, because a thread that holds a lock has none:
-/// with the one that it lent to `enter`, this does not compile.
+/// The flawed version, which makes the RPC while holding its lock. The compiler normally prevents
+/// this, because `enter` borrows the thread's `Outside` token, which `call` also needs. So this
+/// function has to cheat by claiming a second token.
 fn with_the_lock(own: &Lock<Server>, other: &Lock<Server>, outside: &mut Outside, id: u64) -> bool {
     let thread = outside.thread();
     own.enter(outside, "campaign and call", |server| {

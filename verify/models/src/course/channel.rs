@@ -17,7 +17,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["lock-4"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-channel-alone",
@@ -64,11 +64,12 @@ pub const LESSONS: &[Lesson] = &[
     .lecture("Several threads can use one channel without a lock: it has its own."),
 ];
 
-/// Clones share the channel.
+/// A handle to a Go-style channel. Clones refer to the same channel.
 pub struct Channel<T: State> {
-    /// The queues of all channels of its group.
+    /// The queues of all channels that share a lock with this one, so that `select` can wait on
+    /// them together.
     pub(super) group: Lock<Vec<Queue<T>>>,
-    /// Its own queue.
+    /// The index of this channel's queue in `group`.
     pub(super) at: usize,
 }
 
@@ -93,7 +94,7 @@ impl<T: State> Queue<T> {
         }
     }
 
-    /// Adds an item. Returns its number.
+    /// Adds an item, and returns its sequence number.
     pub(super) fn push(&mut self, item: T) -> u64 {
         self.items.push_back(item);
         self.sent += 1;
@@ -111,7 +112,7 @@ impl<T: State> Queue<T> {
         self.taken >= number
     }
 
-    /// Whether there is an item, or the end.
+    /// Whether a receive would return without blocking: there is an item, or the channel is closed.
     pub(super) fn is_ready(&self) -> bool {
         !self.items.is_empty() || self.is_closed
     }
@@ -146,13 +147,14 @@ impl<T: State> Clone for Channel<T> {
 }
 
 impl<T: State> Channel<T> {
-    /// A channel with this capacity, and a name for the diagram.
+    /// Creates a channel with capacity `room`, which appears as `name` in the diagram.
     pub fn new(world: &World, name: &'static str, room: usize) -> Channel<T> {
         let [channel] = Channel::group(world, name, [room]);
         channel
     }
 
-    /// Channels with these capacities and one lock, so that a thread can wait for all of them.
+    /// Creates one channel for each capacity in `rooms`. The channels share a lock, so that a
+    /// thread can wait on several of them at once.
     pub fn group<const N: usize>(
         world: &World,
         name: &'static str,
@@ -165,7 +167,8 @@ impl<T: State> Channel<T> {
         })
     }
 
-    /// Sends an item. Waits for free capacity or, without any, for a receiver.
+    /// Sends an item. A buffered channel blocks while it is full, and an unbuffered channel blocks
+    /// until a receiver has taken the item.
     pub fn send(&self, outside: &mut Outside, item: T) {
         let at = self.at;
         self.group.enter(outside, "send", |group| {
@@ -189,7 +192,7 @@ impl<T: State> Channel<T> {
         })
     }
 
-    /// No more items will follow.
+    /// Closes the channel, which tells the receivers that no more items will follow.
     pub fn close(&self, outside: &mut Outside) {
         let at = self.at;
         self.group
@@ -227,10 +230,11 @@ fn to_itself(world: &World, room: usize) {
     }
 }
 
-/// The sender closes the channel, because only the sender knows that no more items follow.
+/// A producer sends two items to the `consumers`, and then closes the channel if `closes` is true.
+/// Closing is the producer's job, because only the producer knows that no more items follow.
 fn pipe(world: &World, room: usize, consumers: &[&'static str], closes: bool) {
     let channel = Channel::new(world, "channel", room);
-    // All received items, for the check. Not part of the program.
+    // All received items. Used only by the final assertion, not by the example program.
     let taken = Arc::new(Mutex::new(Vec::new()));
     for &name in consumers {
         let (channel, taken) = (channel.clone(), taken.clone());

@@ -15,7 +15,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["lock-3"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-crawler-serial",
@@ -66,10 +66,10 @@ pub const LESSONS: &[Lesson] = &[
 /// The links of each page. Pages 1 and 2 both link to 3, and 3 links back to 0.
 const LINKS: [&[u8]; 4] = [&[1, 2], &[3], &[3], &[0]];
 
-/// From page 0 over page 1 or 2 to page 3.
+/// The number of pages on the longest chain of links: page 0, then page 1 or 2, then page 3.
 const LONGEST_PATH: usize = 3;
 
-/// For the diagram.
+/// The diagram's label for fetching each page.
 const FETCH: [&str; 4] = [
     "fetch page 0",
     "fetch page 1",
@@ -77,8 +77,8 @@ const FETCH: [&str; 4] = [
     "fetch page 3",
 ];
 
-/// The web, with a record of the thread that fetched each page. The record is for the check and not
-/// part of the program.
+/// The simulated web. It records which thread fetched each page, but only for the model's
+/// assertions. The crawlers do not use that record.
 #[derive(Clone)]
 struct Web {
     world: World,
@@ -92,7 +92,8 @@ impl Web {
         Web { world, fetched }
     }
 
-    /// Slow, and therefore without any lock.
+    /// Fetches a page and returns its links. A real fetch is slow, so the caller must not hold a
+    /// lock.
     fn fetch(&self, outside: &Outside, page: u8) -> &'static [u8] {
         self.world.note(outside.thread(), FETCH[usize::from(page)]);
         let mut fetched = self.fetched.lock().expect("no thread panics");
@@ -101,8 +102,9 @@ impl Web {
         LINKS[usize::from(page)]
     }
 
-    /// In the end, each page was fetched. If one thread fetched more pages than the longest path
-    /// has, it fetched a page while it could have fetched another at the same time.
+    /// Asserts that every page was fetched. Also reports the crawler as wasteful if one thread
+    /// fetched more pages than the longest chain of links has, because some of those pages could
+    /// have been fetched in parallel.
     fn judge(&self, waste: Waste) {
         let fetched = self.fetched.lock().expect("no thread panics");
         let pages: Vec<u8> = fetched.keys().copied().collect();
@@ -140,7 +142,7 @@ impl State for Fetched {
     }
 }
 
-/// Whether the caller should fetch this page.
+/// Marks a page as fetched. Returns true if it was not marked yet, so the caller should fetch it.
 type Claim = fn(&Lock<Fetched>, &mut Outside, u8) -> bool;
 
 fn in_two_sections(fetched: &Lock<Fetched>, outside: &mut Outside, page: u8) -> bool {
@@ -157,7 +159,8 @@ fn in_one_section(fetched: &Lock<Fetched>, outside: &mut Outside, page: u8) -> b
     fetched.enter(outside, "claim it", |fetched| fetched.pages.insert(page))
 }
 
-/// Page 0 was fetched, and a thread was started for each of its links.
+/// The crawler whose threads share the set of fetched pages under a lock. The model starts after
+/// page 0 has been fetched, with one thread for each of that page's links.
 fn with_lock(world: &World, claim: Claim) {
     let waste = Waste::search(world);
     let web = Web::new(world);
@@ -190,15 +193,16 @@ impl State for &'static [u8] {
     }
 }
 
-/// Page 0 was fetched, and a worker was started for each of its links. A third worker fetches the
-/// pages that are found later.
+/// The crawler whose workers send the links that they find to a coordinator. The model starts after
+/// page 0 has been fetched, with one worker for each of that page's two links. A third worker
+/// fetches the pages that are found later.
 fn with_channels(world: &World, counts: bool) {
     let waste = Waste::search(world);
     let web = Web::new(world);
     let judged = web.clone();
     world.finally(move || judged.judge(waste));
     let start = web.fetch(&Outside::claim("start"), 0);
-    // No sender waits for capacity.
+    // The buffers are large enough that no sender ever blocks.
     let found = Channel::<&'static [u8]>::new(world, "found links", 4);
     let later = Channel::<u8>::new(world, "to fetch", 4);
     for (name, &page) in ["worker 1", "worker 2"].into_iter().zip(start) {

@@ -16,7 +16,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["section-8-once"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-effort-put",
@@ -61,7 +61,7 @@ impl Server {
     }
 }
 
-/// The client's first request, of which the server gets two copies.
+/// The handler of the client's first request, which reaches the server twice.
 type First = fn(&mut Server, u8);
 
 fn store(world: &World, first: First) {

@@ -7,7 +7,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["wait"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-group-counts-late",
@@ -54,7 +54,7 @@ fn done(group: &Lock<Group>, outside: &mut Outside) {
 fn wait_for_two(world: &World, added_before: bool) {
     let group = lock(world, "group", Group::default());
     if added_before {
-        // The thread that starts the others adds them first.
+        // The correct version: the parent thread adds both workers to the group before they start.
         add(&group, &mut Outside::claim("start"), 2);
     }
     for name in ["worker 1", "worker 2"] {

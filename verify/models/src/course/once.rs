@@ -15,7 +15,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["lock-3", "section-8-once"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES
         .flawed(
@@ -49,14 +49,15 @@ pub const LESSONS: &[Lesson] = &[
         .lecture("At most once: a server that finds a duplicate sends the earlier reply again."),
 ];
 
-/// A counter. A request adds to it, and the reply is the sum.
+/// A server that keeps a counter. Each request adds to the counter, and gets the new sum as its
+/// reply.
 #[derive(Clone, PartialEq, Default)]
 struct Server {
     sum: u8,
     answers: BTreeMap<Id, u8>,
 }
 
-/// A client and the number of its request.
+/// A request ID: the client's name and a sequence number.
 type Id = (&'static str, u8);
 
 impl State for Server {
@@ -103,8 +104,8 @@ fn in_one_section(server: &Lock<Server>, outside: &mut Outside, id: Id, add: u8)
     })
 }
 
-/// Both copies must get the same reply. The record of the first reply is for the check and not part
-/// of the program.
+/// Races a request, its duplicate, and another client's request. The original and the duplicate
+/// must get the same reply. `first_answer` exists only for that assertion.
 fn serve(world: &World, handle: Handler) {
     let server = lock(world, "server", Server::default());
     let first_answer = Arc::new(Mutex::new(None));

@@ -14,7 +14,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["section-8-once"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES
         .flawed(
@@ -69,17 +69,17 @@ impl State for Request {
     }
 }
 
-/// Writes that ran. For the check; not part of the program.
+/// Counts the disk writes, so that the model can assert that the request ran only once.
 type Writes = Arc<Mutex<u8>>;
 
-/// Slow, and therefore without the lock.
+/// Simulates a slow disk write. The `Outside` token proves that the caller holds no lock.
 fn write(_: &Outside, writes: &Writes) -> u8 {
     let mut writes = writes.lock().expect("no thread panics");
     *writes += 1;
     *writes
 }
 
-/// Handles the request or its copy. Returns the reply, if there is one.
+/// Handles the request or its duplicate. Returns the reply, or `None` if the request is ignored.
 type Handler = fn(&Lock<Request>, &mut Outside, &Writes) -> Option<u8>;
 
 fn unmarked(request: &Lock<Request>, outside: &mut Outside, writes: &Writes) -> Option<u8> {
@@ -109,7 +109,7 @@ fn ignores(request: &Lock<Request>, outside: &mut Outside, writes: &Writes) -> O
     }
 }
 
-/// Marks a new request as pending. Returns what was known before.
+/// Marks the request as pending if it is new. Returns its previous state.
 fn mark(request: &mut Request) -> Request {
     let known = *request;
     if known == Request::Unknown {

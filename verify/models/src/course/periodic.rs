@@ -18,7 +18,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["wait", "ends"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-periodic-looks-once",
@@ -65,7 +65,7 @@ const PERIOD: Duration = Duration::from_millis(100);
 #[derive(Clone, PartialEq, Default)]
 struct Server {
     is_killed: bool,
-    /// For the check. Not part of the program.
+    /// When the server was killed. Used only by the model, to measure how late the loop ends.
     killed_at: Time,
 }
 
@@ -75,7 +75,7 @@ impl State for Server {
     }
 }
 
-/// Sends heartbeats until the server is killed. Returns their number.
+/// Sends heartbeats until the server is killed. Returns how many were sent.
 type Heartbeats = fn(&Lock<Server>, &mut Outside) -> u8;
 
 fn checks_once(server: &Lock<Server>, outside: &mut Outside) -> u8 {
@@ -114,13 +114,13 @@ fn checks_while_waiting(server: &Lock<Server>, outside: &mut Outside) -> u8 {
     }
 }
 
-/// Slow, and therefore without the lock.
+/// Simulates a slow network send. The `Outside` token proves that the caller holds no lock.
 fn send_heartbeat(_: &Outside, sent: &mut u8) {
     *sent += 1;
 }
 
-/// Starts the loop, and a thread that kills the server at any moment. The loop must end at most
-/// `allowed` later.
+/// Starts the heartbeat loop `run`, and a thread that kills the server at an arbitrary moment. The
+/// loop is reported as wasteful unless it ends within `allowed` of the kill.
 fn start(world: &World, run: Heartbeats, allowed: Duration) -> Lock<Server> {
     let waste = Waste::search(world);
     let server = lock(world, "server", Server::default());
@@ -134,7 +134,7 @@ fn start(world: &World, run: Heartbeats, allowed: Duration) -> Lock<Server> {
     let (there, own) = (world.clone(), server.clone());
     world.thread("heartbeats", move |outside| {
         let sent = run(&own, outside);
-        // For the check. Not part of the program.
+        // This critical section is the model's assertion, not part of the example program.
         own.enter(outside, "end", |server| {
             let is_late = server.time() > server.killed_at + allowed;
             waste.check(is_late, "the loop ends late");
@@ -147,11 +147,12 @@ fn start(world: &World, run: Heartbeats, allowed: Duration) -> Lock<Server> {
     server
 }
 
-/// A loop that must end when the server is killed, and not later.
+/// Runs the heartbeat loop `run`, and requires it to end as soon as the server is killed.
 fn at_once(world: &World, run: Heartbeats) {
     let server = start(world, run, Duration::ZERO);
     world.thread("time", move |outside| {
-        // After the kill, only a sleep lets time pass.
+        // Do not advance the clock after the kill, so that any delay measured from then on comes
+        // from the heartbeat loop's own sleep.
         server.enter(outside, "let time pass", |server| {
             if !server.is_killed {
                 server.pass(PERIOD);

@@ -16,7 +16,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["ends"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-quit-lost",
@@ -71,7 +71,8 @@ impl State for File {
     }
 }
 
-/// With `replies`, the sender replies to the request to quit, and the main thread waits for it.
+/// Runs the sender and the main thread. If `replies` is true, the sender confirms the quit request
+/// after cleaning up, and the main thread waits for that confirmation.
 fn talk(world: &World, send: Send, replies: bool) {
     let file: Lock<File> = lock(world, "file", File { exists: true });
     let [words, quit] = Channel::group(world, "channels", [0, 0]);

@@ -10,7 +10,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["ends"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-replicas-unbuffered",

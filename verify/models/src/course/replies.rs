@@ -14,7 +14,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["section-8-once"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-replies-kept",
@@ -46,12 +46,12 @@ pub const LESSONS: &[Lesson] = &[
     .lecture("Each request carries a cumulative ack of the client's replies, as in TCP."),
 ];
 
-/// Adds a number to the sum. The reply is the sum.
+/// A request to add `add` to the server's sum. The reply is the new sum.
 #[derive(Clone, Copy)]
 struct Request {
     number: u8,
     add: u8,
-    /// The client has the replies to all requests up to this number.
+    /// A cumulative ack: the client has received the replies to all requests up to this number.
     has_up_to: u8,
 }
 
@@ -60,7 +60,7 @@ struct Server {
     sum: u8,
     /// The replies, by the number of their request.
     replies: BTreeMap<u8, u8>,
-    /// The client has the replies to all requests up to this number.
+    /// The highest request number up to which the client has acknowledged all replies.
     has_up_to: u8,
 }
 
@@ -71,7 +71,8 @@ impl State for Server {
     }
 }
 
-/// Handles the number up to which the client has all replies.
+/// A policy for discarding stored replies once the client has acknowledged all replies up to
+/// request `has_up_to`.
 type Forget = fn(&mut Server, has_up_to: u8);
 
 impl Server {
@@ -86,7 +87,8 @@ impl Server {
         self.forget_all(has_up_to);
     }
 
-    /// Returns the reply, or `None` if the client has it.
+    /// Handles a request and returns its reply, or `None` if the client has already acknowledged
+    /// that reply.
     fn handle(&mut self, request: Request, forget: Forget) -> Option<u8> {
         forget(self, request.has_up_to);
         if request.number <= self.has_up_to {
@@ -101,7 +103,8 @@ impl Server {
     }
 }
 
-/// The client adds 1 and then 10. The network delivers the first request once more.
+/// The client adds 1 and then 10. At an arbitrary moment, the network delivers a duplicate of the
+/// first request.
 fn add(world: &World, forget: Forget) {
     let waste = Waste::search(world);
     let server = lock(world, "server", Server::default());

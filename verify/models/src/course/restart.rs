@@ -15,7 +15,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["section-8-once"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES
         .flawed(
@@ -56,7 +56,7 @@ struct Server {
     memory: Memory,
 }
 
-/// Survives a restart.
+/// The server's state that survives a restart.
 #[derive(Clone, PartialEq, Default)]
 struct Disk {
     sum: u8,
@@ -64,7 +64,7 @@ struct Disk {
     restarts: u8,
 }
 
-/// Does not.
+/// The server's state that is lost in a restart.
 #[derive(Clone, PartialEq, Default)]
 struct Memory {
     reply: Option<u8>,
@@ -80,12 +80,12 @@ impl State for Server {
     }
 }
 
-/// Why a request has no reply.
+/// The error for a request that was first sent before the server's latest restart.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Refused;
 
-/// Handles a request to add 10. `connected` is the number of restarts when the client first sent
-/// it.
+/// Handles a request to add 10. `connected` is the server's restart count at the time when the
+/// client connected.
 type Handler = fn(&mut Server, connected: u8) -> Result<u8, Refused>;
 
 impl Server {

@@ -17,7 +17,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["lock-4"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-fan-in-turns",
@@ -39,8 +39,9 @@ pub const LESSONS: &[Lesson] = &[
 ];
 
 impl<T: State> Channel<T> {
-    /// Waits until one of these channels has an item, and takes it. They must be of one group. If
-    /// several are ready, it takes from the first; Go takes from a random one.
+    /// Waits until one of `channels` is ready, and returns its index and the received item (`None`
+    /// if it is closed). The channels must come from one call of `Channel::group`. If several are
+    /// ready, this picks the first, whereas Go picks one at random.
     pub fn select<const N: usize>(
         outside: &mut Outside,
         channels: [&Channel<T>; N],
@@ -56,8 +57,9 @@ impl<T: State> Channel<T> {
         })
     }
 
-    /// Sends into this unbuffered channel, unless an item comes from the other one before there is
-    /// a receiver. Returns whether it has sent. No other thread may send into this channel.
+    /// A select between sending `item` on this unbuffered channel and receiving from `other`.
+    /// Returns true if a receiver took `item`, and false if `other` became ready first. No other
+    /// thread may send on this channel.
     pub fn send_unless(&self, outside: &mut Outside, item: T, other: &Channel<T>) -> bool {
         let (own, other) = (self.at, other.at);
         self.group.enter(outside, "select", |group| {
@@ -88,7 +90,7 @@ fn as_they_come(outside: &mut Outside, _: usize, joe: &Words, ann: &Words) -> Op
 }
 
 fn combine(world: &World, receive: Receive) {
-    // With capacity for all words, no sender waits, so there are fewer executions.
+    // The buffers hold all the words, so no sender blocks. This keeps the search small.
     let [joe, ann] = Channel::group(world, "Joe and Ann", [1, 2]);
     let all = Channel::new(world, "all", 3);
     let senders: [(_, &Words, &[_]); 2] = [

@@ -25,7 +25,7 @@ pub type Lock<S> = Arc<Monitor<Held<S>>>;
 pub struct Held<S> {
     data: S,
     time: Time,
-    /// The data that each thread left behind when its last sleep ended.
+    /// For each thread, a copy of the data as it was when that thread's last sleep ended.
     slept: BTreeMap<&'static str, S>,
 }
 
@@ -56,12 +56,13 @@ impl<S: State> Held<S> {
     }
 }
 
-/// Waiting in a critical section: in a loop, with a predicate.
+/// Waits on the condition variable inside a critical section, rechecking a predicate after each
+/// wake-up.
 pub trait Wait<S> {
     /// Sleeps until `ready` returns true. `what` completes the phrase "the thread waits for ...".
     fn wait(&mut self, what: &'static str, ready: impl Fn(&S) -> bool);
 
-    /// The same, but at most until this time.
+    /// Sleeps until `ready` returns true or the clock reaches `by`.
     fn wait_until_time(&mut self, what: &'static str, by: Time, ready: impl Fn(&S) -> bool);
 }
 
@@ -83,12 +84,12 @@ impl<S: State> Wait<S> for Section<'_, Held<S>> {
 
 /// Sleeping without the lock.
 pub trait Sleep {
-    /// Sleeps for this long. With a length of zero, the thread only lets others run.
+    /// Sleeps for `length`. A length of zero only yields to the other threads.
     ///
-    /// A loop that checks the data after each sleep could run for ever before another thread
-    /// continues. But a round in which nothing has changed is like the one before. So if nothing
-    /// has changed since the thread slept last, this sleep ends with the next change. If none can
-    /// come, the loop never ends, and the search reports it.
+    /// A polling loop could repeat forever before another thread runs, which would make the search
+    /// infinite. But polling unchanged data again reveals nothing new. So if the data has not
+    /// changed since this thread's previous sleep, this sleep lasts until it does change. If it
+    /// never changes, the loop would never end, and the search reports a deadlock.
     fn sleep(&self, outside: &mut Outside, length: Duration);
 }
 

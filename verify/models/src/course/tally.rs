@@ -17,7 +17,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["lock-1", "wake-up"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-tally-no-lock",
@@ -82,7 +82,8 @@ const NAMES: [&str; VOTERS as usize] = ["voter 1", "voter 2", "voter 3"];
 struct Votes {
     granted: u8,
     answered: u8,
-    /// For the check of waste. Not part of the program.
+    /// When the election was decided. Used only by the model, to detect that the candidate learns
+    /// the result late.
     decided_at: Option<Time>,
 }
 
@@ -108,8 +109,9 @@ impl State for Votes {
 /// Handles the reply of a voter.
 type Count = fn(&Lock<Votes>, &mut Outside, granted: bool);
 
-/// Every single access is atomic here. In Go it would not even be that, and in Rust the code would
-/// not compile.
+/// Imitates counting without a lock, by reading and writing in separate critical sections. Each
+/// access is still atomic here. Without any lock, Go would not even guarantee that, and Rust would
+/// not compile the code.
 fn without_lock(votes: &Lock<Votes>, outside: &mut Outside, granted: bool) {
     let seen = votes.enter(outside, "read granted", |votes| votes.granted);
     votes.enter(outside, "write granted", |votes| {
@@ -159,15 +161,17 @@ fn on_the_condvar(votes: &Lock<Votes>, outside: &mut Outside, polls: &Polls) -> 
     })
 }
 
-/// Measures the waste of the candidate. Not part of the program.
+/// Detects whether the candidate busy-waits or learns the result late. This is the model's
+/// instrumentation, not part of the example program.
 struct Polls {
     waste: Waste,
-    /// The time and the votes of the last poll in vain.
+    /// The time and the votes at the previous poll. If the next poll sees the same, the candidate
+    /// is busy-waiting.
     in_vain: Cell<Option<(Time, Votes)>>,
 }
 
 impl Polls {
-    /// The candidate checks the votes.
+    /// Called whenever the candidate looks at the votes. Reports a late or redundant poll as waste.
     fn poll(&self, votes: &Votes, now: Time) {
         let is_late = votes.decided_at.is_some_and(|decided| decided < now);
         self.waste
@@ -180,7 +184,8 @@ impl Polls {
     }
 }
 
-/// The votes of the three voters, and whether they win.
+/// Chooses whether each of the three voters grants its vote. Also returns whether the candidate
+/// should win with those votes.
 fn answers(world: &World) -> ([bool; VOTERS as usize], bool) {
     let answers = NAMES.map(|_| world.choose([true, false]));
     let granted = answers.iter().filter(|&&granted| granted).count();

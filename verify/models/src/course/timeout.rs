@@ -12,7 +12,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["ends"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES
         .flawed(
@@ -46,7 +46,7 @@ pub const LESSONS: &[Lesson] = &[
 
 type Words = Channel<&'static str>;
 
-/// Waits for the reply. Returns what comes first.
+/// Waits for the reply, and possibly for the timer. Returns the message that arrives first.
 type Await = fn(&mut Outside, replies: &Words, timer: &Words) -> Option<&'static str>;
 
 fn without_timer(outside: &mut Outside, replies: &Words, _: &Words) -> Option<&'static str> {

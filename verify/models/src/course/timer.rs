@@ -13,7 +13,7 @@ use crate::world::World;
 
 const RULES: Chapter = Chapter(&["lock-4"]);
 
-/// The versions.
+/// The flawed and correct versions of this lesson's program.
 pub const LESSONS: &[Lesson] = &[
     RULES.flawed(
         "course-timer-locked",
@@ -49,8 +49,9 @@ impl State for Server {
 /// Starts an election, waits for the timeout, and starts the next one.
 type Campaign = fn(&Lock<Server>, &Channel<&'static str>, &mut Outside);
 
-/// This version must claim the permission to wait, because a thread that holds a lock has none:
-/// with the one that it lent to `enter`, this does not compile.
+/// The flawed version, which waits while holding its lock. The compiler normally prevents this,
+/// because `enter` borrows the thread's `Outside` token, which `receive` also needs. So this
+/// function has to cheat by claiming a second token.
 fn with_the_lock(server: &Lock<Server>, timer: &Channel<&'static str>, outside: &mut Outside) {
     let thread = outside.thread();
     server.enter(outside, "campaign twice", |server| {
