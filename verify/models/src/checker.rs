@@ -11,15 +11,19 @@ use crate::harness::mode;
 use crate::harness::repetition::{self, Action};
 use crate::lock_order;
 
-/// A mutex with which a fake makes its accesses visible to loom. It is part of the order of locks,
-/// but not of the coverage or of the start barrier's check.
+/// A loom mutex that a fake, such as a simulated disk, locks so that loom reorders its accesses.
+///
+/// Its acquisitions are recorded by the `lock_order` module. Unlike a node's lock, it does not
+/// count towards coverage, and the harness ignores it when checking which lock a thread takes
+/// first.
 #[derive(Debug)]
 pub struct Mutex<T>(loom::sync::Mutex<T>, u64);
 
 impl<T> Mutex<T> {
     /// An unlocked mutex.
     pub fn new(value: T) -> Mutex<T> {
-        // The facade numbers its mutexes upwards from zero.
+        // Count downwards, so that these IDs cannot collide with those of `biglock-lock`'s mutexes,
+        // which count upwards from zero.
         static NEXT: AtomicU64 = AtomicU64::new(u64::MAX);
         let number = NEXT.fetch_sub(1, Ordering::Relaxed);
         Mutex(loom::sync::Mutex::new(value), number)
@@ -49,22 +53,25 @@ pub fn spawn(name: &'static str, body: impl FnOnce() + Send + 'static) {
     spawned.expect("loom gives threads");
 }
 
-/// Lets the other threads run. Use it in place of loom's function.
+/// Lets the other threads run. Use this instead of `loom::thread::yield_now`, which can hide
+/// interleavings.
 ///
-/// Loom marks a thread that yields, and clears the mark only when it chooses another thread. If no
-/// other can run, the mark stays, and the search cannot choose this thread at the next switch.
+/// Loom marks a thread as having yielded, and clears the mark only when it schedules another
+/// thread. If no other thread can run, the mark stays, and loom never tries scheduling the marked
+/// thread at the next context switch. This function always clears the mark.
 pub fn yield_now() {
     thread::yield_now();
-    // An unpark clears the mark, or else leaves a token. So a token exists after two, and the park
-    // takes it without a switch.
+    // Clear loom's "yielded" mark with an unpark. If the mark is already gone, that unpark leaves a
+    // park token instead. The second unpark ensures that there is a token in both cases, so that
+    // `park` can consume it without a context switch.
     let current = thread::current();
     current.unpark();
     current.unpark();
     thread::park();
 }
 
-/// Runs `body` in the current thread of loom, on a stack as large as that of a spawned thread. The
-/// main thread has 32 kB, which is too little to start a node, and loom has no setting for it.
+/// Runs `body` in the current loom thread, but on a stack as large as a spawned thread's. Loom
+/// gives its main thread a fixed 32 kB stack, which is too small to start a node.
 pub fn on_large_stack(body: impl FnOnce() + Send + 'static) {
     let mut inner = generator::Gn::<()>::new_opt(mode::stack(), body);
     loop {

@@ -11,18 +11,20 @@ use biglock::node::NodeState;
 use biglock::raft::{HardState, Raft, RoleKind};
 use biglock::{Message, NodeId};
 
-/// The visible state of a node at one moment. Small, so that recording it costs little.
+/// The part of a node's state that diagrams show. It is small, so that it is cheap to record at
+/// every step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct View {
     /// Term and vote.
     pub hard_state: HardState,
     /// The role.
     pub role: RoleKind,
-    /// The leader that it knows.
+    /// The current leader, if the node knows it.
     pub leader: Option<NodeId>,
-    /// The nodes that granted the current campaign: bit `n` for node `n`.
+    /// The nodes that granted their vote in the current campaign, as a bit set: bit `n` is node
+    /// `n`.
     pub granted: u16,
-    /// The nodes that refused it.
+    /// The nodes that refused their vote in the current campaign, as a bit set.
     pub refused: u16,
     /// Whether term and vote are durable.
     pub durable: bool,
@@ -37,12 +39,13 @@ pub struct View {
 }
 
 impl View {
-    /// The visible state of `shared`.
+    /// Captures the current state of a node.
     pub fn of(shared: &NodeState) -> View {
         View::of_raft(&shared.raft, shared.stopped().is_some())
     }
 
-    /// The same for a program that runs the protocol with threads of its own.
+    /// Captures the state of a bare `Raft`, for programs that drive the protocol with their own
+    /// threads and have no `NodeState`.
     #[doc(hidden)]
     pub fn of_raft(raft: &Raft, stopped: bool) -> View {
         let bits = |ids: &mut dyn Iterator<Item = &NodeId>| ids.fold(0, |set, id| set | 1 << id.0);
@@ -115,33 +118,35 @@ fn members(set: u16) -> String {
     format!("{{{}}}", ids.join(","))
 }
 
-/// One event.
+/// Something that a thread did during an execution.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A thread made a step in a critical section of a node.
+    /// A thread took a step in a critical section, such as acquiring or releasing the lock.
     Section {
-        /// The node whose lock it is. Other locks have numbers from
-        /// [`FIRST_MONITOR`](biglock_verify_report::diagram::FIRST_MONITOR) on.
+        /// The node that owns the lock. Locks that belong to no node get IDs starting at
+        /// [`FIRST_MONITOR`](biglock_verify_report::diagram::FIRST_MONITOR).
         node: NodeId,
         /// The name of the lock, if it belongs to no node. It may be empty.
         lock: &'static str,
         /// The thread.
         thread: &'static str,
-        /// The section.
+        /// The name of the critical section.
         section: &'static str,
         /// The step.
         step: Step,
-        /// What the thread saw. `None` while it does not hold the lock.
+        /// The node's state at this step. `None` if the thread does not hold the lock, or if the
+        /// lock belongs to no node.
         view: Option<View>,
     },
-    /// A thread handles this message in its current section.
+    /// A thread handles a Raft message in its current critical section.
     Handles {
         /// The thread.
         thread: &'static str,
         /// The message.
         message: Message,
     },
-    /// The same in a program without nodes, which words its messages itself.
+    /// A thread handles a message that is described in free text. Used by programs that have no
+    /// Raft nodes.
     Receives {
         /// The thread.
         thread: &'static str,
@@ -155,7 +160,7 @@ pub enum Event {
         /// The message.
         message: Message,
     },
-    /// A thread made a record durable, without holding the lock.
+    /// A thread wrote a batch to disk, without holding the lock.
     Wrote {
         /// The node whose disk it is.
         node: NodeId,
@@ -163,21 +168,21 @@ pub enum Event {
         thread: &'static str,
         /// Term and vote.
         hard_state: HardState,
-        /// The entries in the record: the first index and their number.
+        /// The log entries in the batch, as (first index, count).
         log: Option<(u64, usize)>,
     },
-    /// A thread that holds the lock changed the guarded data. For programs without nodes.
+    /// A thread changed the data guarded by a lock that belongs to no Raft node.
     Changed {
         /// The thread.
         thread: &'static str,
-        /// The data now.
+        /// A description of the data after the change.
         text: String,
     },
-    /// Anything else that is worth a line.
+    /// A free-text remark for the diagram.
     Note {
         /// The thread.
         thread: &'static str,
-        /// The line.
+        /// The text of the remark.
         text: &'static str,
     },
 }
@@ -196,7 +201,7 @@ impl Event {
         }
     }
 
-    /// The same, to replace its name.
+    /// The name of this event's thread, as a mutable reference.
     pub fn thread_mut(&mut self) -> &mut &'static str {
         match self {
             Event::Section { thread, .. }

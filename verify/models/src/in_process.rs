@@ -34,8 +34,8 @@ pub fn run(model: &'static Model) {
     found(harness::check(model, None, progress));
 }
 
-/// Runs the model until an execution reaches this goal, and reports its diagram. Returns only if no
-/// execution does.
+/// Searches for an execution that reaches `goal`, sends that execution's diagram to the parent
+/// process, and ends this process. Returns only if no execution reaches the goal.
 pub fn draw(model: &'static Model, goal: &str) {
     report_failures(model);
     let _watchdog = watchdog(model);
@@ -56,13 +56,15 @@ fn progress(executions: u64) {
     send(&WorkerMessage::Progress(executions));
 }
 
-/// Until the result is dropped, reports the progress each second, and fails an execution that does
-/// not end. Loom cannot interrupt a thread that spins, or blocks on something that it does not see.
+/// Starts a thread that reports progress every second, and fails the model if an execution hangs.
+/// Loom itself cannot interrupt a thread that spins, or that blocks on something outside loom. The
+/// watchdog stops when the returned sender is dropped.
 fn watchdog(model: &'static Model) -> Sender<()> {
     const TICK: Duration = Duration::from_secs(1);
-    /// A search that takes longer tells the user how far it is.
+    /// After this time, the watchdog tells the user how far the search has come.
     const LONG: Duration = Duration::from_secs(10);
-    /// A stall that only ends a further search needs less patience.
+    /// A shorter hang timeout for the optional searches, which delay replies or add context
+    /// switches. A hang there does not fail the check. It only abandons that search.
     const FURTHER_STALL: Duration = Duration::from_secs(5);
     let (running, ended) = bounded(0);
     let watch = move || {
@@ -90,20 +92,23 @@ fn watchdog(model: &'static Model) -> Sender<()> {
             }
         }
     };
-    // Without this thread, the limit of the parent process still applies.
+    // A failed spawn can be ignored, because the parent process has its own timeout for hangs.
     let _ = std::thread::Builder::new()
         .name("watchdog".into())
         .spawn(watch);
     running
 }
 
-/// Whether this search can interrupt a thread for which another one waits where loom does not see
-/// it, although the main search of the check cannot.
+/// Whether the running search is an optional one, which delays replies or adds context switches.
+///
+/// Such a search can hang on a check that passes the main search: it may suspend one thread while
+/// another waits for that thread in a way that loom cannot see, such as on a `std` channel.
 fn is_further_search() -> bool {
     stages::has_late_replies() || finer::is_selected()
 }
 
-/// The places that the search on this thread has reached, and those of its current execution.
+/// Collects source locations for the report: the locks and waits that the search has covered, and
+/// the critical sections and blocked threads of the current execution.
 fn places() -> Places {
     let section = |r: places::Requested| (r.thread.into(), r.section.into(), r.place.into());
     let blocked = places::blocked().into_iter();
@@ -134,15 +139,16 @@ fn found(found: Found) {
     });
 }
 
-/// Reports an execution that panics, and ends the process.
+/// Installs a panic hook that reports the failed execution and ends the process.
 fn report_failures(model: &'static Model) {
     output::mark_executions();
-    // Install the hook only once: loom's coroutines wrap it in a hook of their own, which hides how
-    // they end a thread.
+    // Install this hook only once. Loom's coroutine library wraps it in another hook, which filters
+    // out the panics that the library uses to end a coroutine. A later `set_hook` would remove that
+    // filter.
     std::panic::set_hook(Box::new(move |info| {
         let message = explained(panic_message(info.payload()));
-        // Source files of this workspace have a relative path. Locations in dependencies do not
-        // help.
+        // Show the location only if its path is relative, which means that the file is in this
+        // workspace. A location inside a dependency would not help the user.
         let place = section_of_lost_wake_up(&message)
             .or(info.location())
             .filter(|at| Path::new(at.file()).is_relative())
@@ -154,8 +160,9 @@ fn report_failures(model: &'static Model) {
     }));
 }
 
-/// If the message reports a lost wake-up, the place of the critical section that it names. The
-/// panic itself is in the monitor's check, which tells the user nothing about the mistake.
+/// If `message` reports a lost wake-up, returns the source location of the critical section that it
+/// blames. The panic's own location is inside `Monitor`, and would not lead the user to the
+/// mistake.
 fn section_of_lost_wake_up(message: &str) -> Option<places::Place> {
     let details = message.strip_prefix("lost wake-up: ")?;
     let is_named = |places::Requested {
@@ -168,7 +175,8 @@ fn section_of_lost_wake_up(message: &str) -> Option<places::Place> {
     Some(places::sections().into_iter().rfind(is_named)?.place)
 }
 
-/// Replaces the messages of loom, which name its internals and not the cause.
+/// Translates loom's panic messages, which describe its internals, into messages that name the
+/// likely cause. Returns any other message unchanged.
 fn explained(message: &str) -> String {
     let has = |part: &str| message.contains(part);
     if message.starts_with("deadlock; threads") {
@@ -215,10 +223,11 @@ pub fn broke(executions: u64, goals: BTreeMap<String, u64>, events: Vec<Event>, 
     });
 }
 
-/// Sends the last message of this process and ends it, because unwinding would block on locks that
-/// are still held.
+/// Sends a final message to the parent process and aborts. Unwinding instead would block on locks
+/// that the model's threads still hold.
 fn end_with(message: impl FnOnce() -> WorkerMessage + Send + 'static) {
-    // Draws on a separate thread: the stack of a coroutine is too small.
+    // Build the message on a new OS thread, because drawing its diagram needs more stack than a
+    // loom coroutine has.
     let drawing = std::thread::Builder::new().spawn(move || send(&message()));
     if let Ok(thread) = drawing {
         let _ = thread.join();

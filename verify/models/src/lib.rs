@@ -1,13 +1,13 @@
-//! Models of the node's own threads, and the harness that runs them through every interleaving.
+//! Loom models of a node's threads, and the harness that runs them through every interleaving.
 //!
-//! Loom exists only in the checked build, with `--cfg biglock_loom`. Other builds have only the
-//! parts that do not need it, so that ordinary tests cover them.
+//! Loom is compiled in only with `--cfg biglock_loom`. Other builds contain just the modules that
+//! do not need loom, so that ordinary tests can cover those modules.
 //!
 //! | module | content |
 //! |---|---|
 //! | `harness`, `world` | runs a model; the nodes, disks and network of a model |
 //! | `models`, `pairs` | the models by topic; generated models of each pair of operations |
-//! | `scenario` | the world of the checks that users write |
+//! | `scenario` | the API for the model checks that library users write |
 //! | [`course`] | programs from the course's lectures, with and without their bugs |
 //! | [`audit`] | checks of the checker: loom against a brute-force search |
 //! | [`history`] | what happened in one execution, and its diagram |
@@ -29,7 +29,7 @@ mod checker;
 mod compat;
 #[cfg(all(biglock_loom, feature = "own"))]
 pub mod course;
-/// The lesson that needs no model checker: its examples are tests of the documentation.
+/// The only lesson of the MIT 6.824 course that works without loom. Its examples run as doc tests.
 #[cfg(not(biglock_loom))]
 pub mod course {
     pub mod data_race;

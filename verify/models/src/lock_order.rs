@@ -14,19 +14,22 @@ use loom::thread::{self, ThreadId};
 use crate::harness::conflicts;
 use crate::harness::repetition::{self, Action};
 
-/// One acquisition: the number of its thread, and how many that thread has made before.
+/// Identifies a lock acquisition, as (thread number, count of that thread's earlier acquisitions).
 type Acquisition = (u8, u32);
 
-/// The order of locks of one execution: for each acquisition, the previous one of the same mutex.
-/// Two executions have the same order exactly if each mutex goes through the same sections in both.
-/// How sections of different mutexes interleave makes no difference.
+/// The order in which one execution acquired its locks. For each thread and each of its
+/// acquisitions, this stores the preceding acquisition of the same mutex.
+///
+/// Two executions have equal `Order`s if and only if each mutex saw the same sequence of critical
+/// sections in both. The interleaving of critical sections on different mutexes is ignored.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Order([Vec<Option<Acquisition>>; loom::MAX_THREADS]);
 
-/// The orders of a search, each with the threads of one execution in the sequence of their locks.
+/// The distinct lock orders that a search found. Each maps to an example for error messages: the
+/// names of the threads, in the order in which they acquired locks in one execution.
 pub(crate) type Orders = BTreeMap<Order, String>;
 
-/// The part of an execution that runs.
+/// The phase of an execution: the model's set-up, its racing threads, or its final assertions.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
@@ -40,7 +43,7 @@ struct Record {
     phase: Phase,
     /// The threads of the current execution that have taken a lock.
     threads: Vec<ThreadId>,
-    /// The largest number of them in any execution.
+    /// The largest number of threads that took a lock in any one execution.
     max_threads: usize,
     recording: Option<Recording>,
 }
@@ -48,16 +51,17 @@ struct Record {
 #[derive(Default)]
 struct Recording {
     orders: Orders,
-    /// The rest belongs to the current execution. `None` before the first one.
+    /// The lock order of the current execution so far, or `None` before the first execution. The
+    /// fields below also describe only the current execution.
     order: Option<Order>,
     /// The number and the name of each of [`Record::threads`].
     names: Vec<(u8, String)>,
-    /// Positions in `names`.
+    /// The thread of each lock acquisition so far, as an index into `names`.
     sequence: Vec<usize>,
     last: BTreeMap<u64, Acquisition>,
 }
 
-// All threads of an execution are coroutines on one thread of the system.
+// Loom runs all model threads as coroutines on one OS thread, so they share this state.
 thread_local! {
     static RECORD: RefCell<Record> = RefCell::default();
 }
@@ -75,12 +79,13 @@ pub(super) fn begin_execution() {
     });
 }
 
-/// From now on, a lock counts only while loom explores.
+/// Marks the start of the model's final assertions. From now on, lock acquisitions are recorded
+/// only if loom is still exploring interleavings.
 pub(super) fn begin_final_check() {
     RECORD.with_borrow_mut(|record| record.phase = Phase::FinalCheck);
 }
 
-/// Records that the current thread, which is `thread`, has taken this mutex.
+/// Records that the current thread has acquired `mutex`. `thread` is the current thread's ID.
 pub(super) fn taken(mutex: u64, thread: ThreadId) {
     conflicts::taken();
     repetition::record(Action::Takes);
@@ -115,7 +120,7 @@ pub(crate) fn uncounted<R>(search: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Runs a search, and returns the orders of its executions.
+/// Runs `search`, and returns its result with the distinct lock orders of its executions.
 pub(crate) fn record<R>(search: impl FnOnce() -> R) -> (R, Orders) {
     RECORD.with_borrow_mut(|record| record.recording = Some(Recording::default()));
     let result = search();
@@ -150,8 +155,9 @@ impl Recording {
     }
 }
 
-/// The number and the name of the current thread. A `ThreadId` differs in each execution. Only its
-/// text shows the number, which counts the threads in the order of their start.
+/// Returns the current thread's number and name. Threads are numbered in spawn order, so the number
+/// is stable across executions, unlike a `ThreadId`. Loom exposes the number only in the `Debug`
+/// output of the `ThreadId`.
 pub(crate) fn current_thread() -> (u8, String) {
     let thread = thread::current();
     let id = format!("{:?}", thread.id());

@@ -11,7 +11,7 @@ use biglock::lock::Step;
 use biglock::lock::sync::{Operation, is_exploring};
 use loom::thread::{self, Thread, ThreadId};
 
-/// A place in the source: that of the name of the called function.
+/// The source location of a call that locks or waits. It points at the called function's name.
 pub(crate) type Place = &'static Location<'static>;
 
 /// A critical section that a thread requested.
@@ -22,11 +22,11 @@ pub(crate) struct Requested {
     pub(crate) place: Place,
 }
 
-/// The end of a wait.
+/// Records that a thread woke from a wait.
 #[derive(Clone, Copy)]
 pub(crate) struct WakeUp {
     thread: ThreadId,
-    /// Whether loom explored at that time.
+    /// Whether loom was exploring interleavings when the thread woke.
     pub(crate) is_raced: bool,
     /// Whether the thread requested a critical section before its next wake-up.
     pub(crate) has_step: bool,
@@ -34,17 +34,18 @@ pub(crate) struct WakeUp {
 
 #[derive(Default)]
 struct Record {
-    /// By address, which is faster to compare than a path. It outlives the execution.
+    /// The source locations covered by all executions so far. The key is the address of the
+    /// `Location`, which is faster to compare than its file path.
     reached: BTreeMap<usize, Place>,
     sections: Vec<Requested>,
-    /// The threads that hold a monitor, and their sections.
+    /// The threads that hold a monitor's lock, each with the name of its critical section.
     holders: Vec<(ThreadId, &'static str)>,
-    /// The threads that sleep or join another one.
+    /// The threads that are blocked in a wait or a join, each with the location of that call.
     blocked: Vec<(Thread, Place)>,
     wake_ups: Vec<WakeUp>,
 }
 
-// All threads of an execution are coroutines on one thread of the system.
+// Loom runs all model threads as coroutines on one OS thread, so they share this state.
 thread_local! {
     static RECORD: RefCell<Record> = RefCell::default();
     static ON_SLEEP: RefCell<Option<Box<dyn Fn()>>> = RefCell::default();
@@ -61,18 +62,22 @@ pub(super) fn begin_execution() {
     });
 }
 
-/// For the rest of this execution, a thread calls `then` before it sleeps or joins another one.
+/// Installs a callback that every thread runs just before it blocks in a wait or a join. The
+/// callback is removed when the next execution begins.
 pub(crate) fn on_sleep(then: impl Fn() + 'static) {
     ON_SLEEP.set(Some(Box::new(then)));
 }
 
-/// The current thread is about to sleep.
+/// Runs the `on_sleep` callback, if any. Call this just before the current thread blocks.
 pub(crate) fn sleeps() {
     ON_SLEEP.with_borrow(|then| then.iter().for_each(|then| then()));
 }
 
-/// Records an operation of the current thread. It counts as reached only while loom explores, and
-/// only if it `is_in_race`: the set-up and the final check of a model run in one order.
+/// Records a lock, wait or join operation of the current thread.
+///
+/// `place` counts towards coverage only if loom is exploring interleavings and `is_in_race` is
+/// true. That flag is false during a model's set-up and final assertions, which run in only one
+/// order.
 pub(super) fn record(place: Place, operation: Operation, is_in_race: bool) {
     let is_raced = is_in_race && is_exploring();
     if matches!(operation, Operation::Wait | Operation::Join) {
@@ -138,8 +143,9 @@ impl Record {
     }
 }
 
-/// Checks rule 4 where the compiler cannot: the current thread holds no monitor while it does
-/// `what`, for example "syncs a file".
+/// Asserts that the current thread holds no monitor's lock while it does `what`, for example "syncs
+/// a file". This enforces "do not block under the lock" (rule 4 in `core/LOCKING.md`) where the
+/// compiler cannot.
 #[track_caller]
 pub(crate) fn assert_unlocked(what: &str) {
     let held = RECORD.with_borrow(|record| {
@@ -153,7 +159,8 @@ pub(crate) fn assert_unlocked(what: &str) {
     }
 }
 
-/// Runs `body` as if in a thread of another node, which holds none of the current thread's locks.
+/// Runs `body` with the current thread's locks hidden from `assert_unlocked`. Use this when the
+/// thread stands in for another node's thread, which would not hold those locks.
 pub(crate) fn as_another_thread(body: impl FnOnce()) {
     let held: Vec<_> = RECORD.with_borrow_mut(|record| {
         let is_own = |(holder, _): &mut (ThreadId, _)| *holder == thread::current().id();
@@ -163,7 +170,8 @@ pub(crate) fn as_another_thread(body: impl FnOnce()) {
     RECORD.with_borrow_mut(|record| record.holders.extend(held));
 }
 
-/// The places at which a thread took a lock, or slept and woke, in any execution so far.
+/// The source locations at which a thread acquired a lock or completed a wait, in any execution so
+/// far.
 pub(crate) fn reached() -> Vec<Place> {
     RECORD.with_borrow(|record| record.reached.values().copied().collect())
 }
@@ -173,7 +181,7 @@ pub(crate) fn sections() -> Vec<Requested> {
     RECORD.with_borrow(|record| record.sections.clone())
 }
 
-/// The names of the threads that sleep or join another one now, and where.
+/// The threads that are currently blocked in a wait or a join, as (name, source location).
 pub(crate) fn blocked() -> Vec<(String, Place)> {
     let named =
         |(thread, place): &(Thread, Place)| (thread.name().unwrap_or("main").into(), *place);

@@ -13,7 +13,8 @@ use crate::harness::{BARRIER, locked, patience};
 use crate::history::Event;
 use crate::world::{NodeSpec, Wire, World, request};
 
-/// One execution of a check: its nodes, monitors and threads, and what must hold.
+/// A handle to one execution of a check. Use it to create nodes, monitors and threads, and to add
+/// invariants.
 ///
 /// Clones refer to the same execution, so you can move one into each thread.
 #[derive(Clone)]
@@ -24,11 +25,12 @@ pub struct Scenario {
 
 #[derive(Default)]
 struct Inner {
-    /// The running threads that do not belong to a node.
+    /// How many of the user's threads have not finished yet. The node's threads are not counted.
     own_threads: AtomicUsize,
-    /// Whether the node's apply thread takes part.
+    /// Whether the node's apply thread runs in this check.
     applies: Arc<AtomicBool>,
-    /// Nodes with threads of their own, which end when the node stops.
+    /// The nodes whose background threads run in this check. They are stopped when the user's last
+    /// thread finishes, so that those threads exit too.
     running: Mutex<Vec<Arc<NodeThreads>>>,
     clocks: Mutex<Vec<Arc<dyn HasClock>>>,
     names: Arc<Mutex<Vec<&'static str>>>,
@@ -36,16 +38,17 @@ struct Inner {
     checks: Mutex<Vec<Check>>,
 }
 
-/// The lane of events before the threads start.
+/// The diagram column for events that happen before the check's threads start.
 const SETUP: &str = "setup";
 
-/// The node records its callers under this name.
+/// The generic thread name that a node records for any thread that calls its public API.
 pub(crate) const CALLER: &str = "caller";
 
 /// The critical section in which a caller requests a snapshot.
 const SNAPSHOT: &str = "ask for a snapshot";
 
-/// How long the node waits for a commit. Checks pass fixed times, so no release may change it.
+/// How long the node waits for a commit. Users' checks advance the clock by hard-coded amounts that
+/// rely on this value, so it must stay the same in every release.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Names that the threads of a check cannot have.
@@ -209,7 +212,8 @@ impl Scenario {
             spec = spec.instant_disk();
         }
         let engine = self.world.leader(spec, 1);
-        // The node's own threads first do what is due.
+        // Finish writing and applying the leader's no-op entry, as far as the options allow, so
+        // that the node's threads start with no pending work.
         let mut outside = Outside::claim(SETUP);
         let unrecorded = &mut Outside::claim(BARRIER);
         engine.monitor().enter(unrecorded, BARRIER, |state| {
@@ -351,8 +355,8 @@ impl Scenario {
     }
 
     /// Marks a goal (a reachability assertion) as reached. Each goal that the check declares must
-    /// be reached in at least one execution. Waiting on a monitor or a node automatically marks the
-    /// wait's name as reached.
+    /// be reached in at least one execution. When a thread waits on a monitor or a node, the label
+    /// passed to that wait automatically counts as a reached goal.
     pub fn reached(&self, goal: &'static str) {
         self.world.reached(goal);
     }
@@ -384,8 +388,8 @@ impl Scenario {
 }
 
 impl Inner {
-    /// Runs the final checks after the last thread, and breaks the reference cycle between clocks
-    /// and scenario.
+    /// Runs the invariants and the `finally` checks once the last thread has ended. Then clears
+    /// `clocks`, whose monitors and nodes would otherwise form a reference cycle with the scenario.
     fn finish(&self) {
         let invariants = std::mem::take(&mut *locked(&self.invariants));
         invariants.iter().for_each(|check| check());
@@ -396,8 +400,9 @@ impl Inner {
     }
 }
 
-/// Replaces the name of a node's caller by the name of the calling thread, or by `other` if that is
-/// no thread of the check.
+/// Moves `event` to the diagram column of the thread that caused it. A node records all API calls
+/// under the generic thread name `CALLER`. This function substitutes the current thread's real
+/// name, or `other` if it is neither one of the user's threads (`names`) nor one of the node's.
 fn in_its_lane(
     mut event: Event,
     other: &'static str,
@@ -415,7 +420,8 @@ fn in_its_lane(
     if let Event::Section { thread, step, .. } = &mut event {
         match step {
             Step::Waits(_) if mine => asleep.push(thread),
-            // A broadcast wakes all sleeping threads in turn, so their order does not matter.
+            // The event does not say which caller was woken. A broadcast records one such event for
+            // every sleeping caller, so their names can be assigned in any order.
             Step::Wakes(other) if *other == CALLER && !asleep.is_empty() => {
                 *other = asleep.remove(0);
             }

@@ -4,12 +4,12 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The functions by which the program reuses stacks.
+/// The binary's implementation of stack reuse.
 #[derive(Debug)]
 pub struct StackReuse {
-    /// Whether this system supports it.
+    /// Whether this platform supports stack reuse.
     pub is_possible: bool,
-    /// Switches it on or off.
+    /// Turns stack reuse on or off.
     pub switch: fn(bool),
     /// How many stacks were reused so far.
     pub count: fn() -> u64,
@@ -18,7 +18,7 @@ pub struct StackReuse {
 static PROVIDED: OnceLock<StackReuse> = OnceLock::new();
 static WANTED: AtomicBool = AtomicBool::new(false);
 
-/// Registers the program's functions. The first call counts.
+/// Registers the binary's implementation. Only the first call has an effect.
 pub fn provide(reuse: StackReuse) {
     let _ = PROVIDED.set(reuse);
 }
@@ -31,12 +31,12 @@ pub fn switch(on: bool) {
     }
 }
 
-/// Whether it was switched on, even if it is not supported.
+/// Whether stack reuse was requested, regardless of whether it is supported.
 pub fn is_wanted() -> bool {
     WANTED.load(Ordering::Relaxed)
 }
 
-/// Whether this program and system support it.
+/// Whether both the binary and the platform support stack reuse.
 pub fn is_possible() -> bool {
     PROVIDED.get().is_some_and(|reuse| reuse.is_possible)
 }

@@ -40,8 +40,8 @@ const MAX_TIMERS: usize = 20;
 /// The critical sections that belong to the node's own work, even when a user's thread runs them.
 const OWN_WORK: [&str; 3] = ["handle a message", "finish a write", "finish applying"];
 
-/// The names of critical sections in which a caller cannot tell whether an entry is committed.
-/// These calls notice an entry only once it has been applied.
+/// The critical sections of `Node` calls that notice an entry only once it has been applied. Their
+/// callers cannot observe the earlier moment at which the entry is committed.
 const BLIND_CALLS: [&str; 3] = ["propose", "watch for a change", "stop"];
 
 // Caveats that are printed with the verdict, to say what a search left out.
@@ -342,8 +342,8 @@ impl Background {
         }
         match (section, step) {
             ("stop", Step::Wants) if self.handle.strong_count() == 0 => self.before_drop(run),
-            // A real shutdown joins the receiver thread, so wait for the main thread, which plays
-            // that role here.
+            // A real shutdown joins the transport's receiver thread. Here loom's main thread
+            // delivers the messages, so wait until that thread is idle.
             ("stop", Step::Left(_)) => {
                 sync::after_unlock(|| with_current(|background, _| background.await_idle()));
             }

@@ -24,11 +24,11 @@ use super::{Combinations, Found, Run, locked};
 use crate::history::Event;
 use crate::scenario::CALLER;
 
-/// This module's search may run one execution for every this many executions that the earlier
-/// searches of the same check ran.
+/// The execution budget for trying extra context switches is the number of executions in the
+/// check's earlier searches, divided by this value.
 const OTHERS_PER_BUDGET: u64 = 5;
-/// The smallest execution budget for this module's search. That many executions take about a tenth
-/// of a second. The known bugs that only this search finds show up in fewer than 60.
+/// The minimum execution budget for trying extra context switches. That many executions take about
+/// 0.1 s. The known bugs that need these switches show up within 60 executions.
 const MIN_BUDGET: u64 = 200;
 
 /// Identifies a lock that is held while the threads are spawned. A thread that begins with a

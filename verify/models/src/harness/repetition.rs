@@ -74,8 +74,8 @@ impl fmt::Display for Action {
 
 #[derive(Default)]
 struct Record {
-    /// The actions, each with its thread's number. The field `done` says how many of them this
-    /// execution has performed. The rest are from the previous execution, which loom is replaying.
+    /// The sequence of (thread number, action). The first `done` items belong to the current
+    /// execution. The rest are left from the previous execution, which loom is replaying.
     actions: Vec<(u8, Action)>,
     done: usize,
     /// Maps loom's thread IDs to numbers that are the same in every execution.

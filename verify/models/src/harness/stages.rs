@@ -67,9 +67,10 @@ pub fn select_plain_search(is_plain: bool) {
     IS_PLAIN.set(is_plain);
 }
 
-/// Sets whether this run is a *probe*. After a check has failed with a timeout, the parent process
-/// uses a probe to find out whether the check advances a clock itself. If the searches with a
-/// preemption bound see no clock advance, a probe skips the expensive unbounded search.
+/// Sets whether this run is a *probe*, whose only purpose is to find out whether a user's check
+/// advances a clock itself. The parent process starts a probe after the check has failed with a
+/// timeout. A probe skips the expensive unbounded search if no clock was advanced in the searches
+/// with a preemption bound.
 pub fn select_probe(is_probe: bool) {
     IS_PROBE.set(is_probe);
 }
@@ -117,9 +118,9 @@ pub(super) fn search(combinations: Combinations) -> Found {
             }
             stages.with_each_lateness(bound, false);
             let notices_delay = RUNS_AHEAD.get() && SEES_COMMITS.get();
-            // The harness sees only a caller's locks and waits, so a check may depend on the timing
-            // of replies without the harness noticing. If there were any replies, therefore always
-            // try delaying them in the cheapest search, which allows one preemption.
+            // `notices_delay` is inferred only from the callers' locks and waits, so it can miss
+            // that a check depends on the timing of replies. As a safeguard, any check with replies
+            // gets the cheapest search with delays, which allows one preemption.
             if notices_delay || HAS_REPLIES.get() && bound == Some(1) {
                 stages.with_each_lateness(bound, true);
             }
@@ -161,7 +162,7 @@ impl Stages {
         }
     }
 
-    /// Returns whether the search was complete.
+    /// Runs one search and merges its results into `self`. Returns whether the search was complete.
     fn run(&mut self, stage: Stage) -> bool {
         *locked(&CURRENT) = Some(stage);
         model_time::set_lateness(stage.lateness);

@@ -12,10 +12,11 @@ use super::{Event, View};
 const FIRST: usize = 300;
 const LAST: usize = 60;
 
-/// How the names of sections start that handle a message. The message replaces such a name.
+/// The name prefix of critical sections that handle a message. The diagram shows the message itself
+/// instead of such a generic name.
 const HANDLES: &str = "handle a ";
 
-/// The diagram of an execution. `broken` is the broken property.
+/// Builds the diagram of an execution. `broken` describes the property that was violated.
 pub fn of_threads(events: &[Event], broken: &str) -> Diagram {
     let mut lanes: Vec<&'static str> = Vec::new();
     for event in events {
@@ -29,7 +30,7 @@ pub fn of_threads(events: &[Event], broken: &str) -> Diagram {
         seen: BTreeMap::new(),
         locks: BTreeMap::new(),
     };
-    // The execution of a polling thread can be very long.
+    // Omit the middle of a very long execution, such as one in which a thread polls.
     let middle = events.len().saturating_sub(LAST).max(FIRST);
     for event in &events[..events.len().min(FIRST)] {
         teller.event(event);
@@ -125,8 +126,8 @@ impl Teller {
         }
     }
 
-    /// Names the message in the title of the section that this thread has just entered. A section
-    /// can handle several.
+    /// Adds `message` to the title of the critical section that `thread` has just entered. If the
+    /// section handles several messages, the title lists them all.
     fn receives(&mut self, thread: &'static str, message: &str) {
         let lane = self.lane(thread);
         if let Some(Row::Did(of, Act::Enters(_, section))) = self.rows.last_mut()
@@ -140,8 +141,9 @@ impl Teller {
         }
     }
 
-    /// Adds what the section changed since the node was last seen. Only a thread that holds the
-    /// lock can change it.
+    /// Adds a row for each difference between `view` and the node's previously recorded state. The
+    /// changes are attributed to `thread`, which holds the node's lock, unless it has only just
+    /// acquired that lock.
     fn changes(&mut self, node: NodeId, thread: &'static str, view: View, step: Step) {
         let before = self.seen.insert(node, view);
         if matches!(step, Step::Entered | Step::Woke) {

@@ -1,4 +1,4 @@
-//! Tests of the text and of the SVG: content, layout, arrows.
+//! Tests the content, layout and arrows of diagrams, both as text and as SVG.
 
 use biglock::lock::Step;
 use biglock::raft::{Body, HardState, RoleKind, VoteResult};
@@ -39,7 +39,7 @@ fn section(thread: &'static str, section: &'static str, step: Step, view: View) 
     }
 }
 
-/// The first of two locks has a name.
+/// Only the first of the two locks has a name, so only its critical section gets a prefix.
 #[test]
 fn a_section_has_the_name_of_its_lock() {
     let enters = |node, lock| Event::Section {
@@ -83,7 +83,7 @@ fn a_receipt_names_its_message_with_its_term_and_its_sender() {
     let two = text(&[enters("handle a message"), vote(3), vote(2)]);
     let words = "from node 3: granted; VoteReply, term 2, from node 2: granted\n";
     assert!(two.contains(words), "{two}");
-    // Programs without nodes have messages of their own.
+    // A program without Raft nodes describes its messages in free text.
     let own = Event::Receives {
         thread: "receiver",
         text: "a vote of server 3".into(),
@@ -95,7 +95,8 @@ fn a_receipt_names_its_message_with_its_term_and_its_sender() {
     );
 }
 
-/// A candidate sleeps, one vote wakes it, another does not, and it sleeps for ever.
+/// The events of a lost wake-up: a candidate waits for votes, and the first vote wakes it. The
+/// second vote is counted without a broadcast, so the candidate sleeps forever.
 fn votes(names: [&'static str; 2]) -> Vec<Event> {
     let [candidate, receiver] = names;
     let steps = |thread, name, steps: &[(Step, View)]| {
@@ -179,7 +180,8 @@ Each column is a thread; time runs downwards.
     assert_eq!(text, expected);
 }
 
-/// Two nodes. One message arrives twice, one is lost, and then there are no more faults.
+/// A diagram of three nodes, in which one message is lost and another arrives twice. The last step
+/// comes after the faults have ended.
 fn journey() -> Diagram {
     let hop = |lane, cause, changes: &[&str], sends: &[Sent]| Hop {
         lane,
@@ -290,8 +292,8 @@ fn a_drawing_is_xml_that_names_every_lane_and_what_broke() {
     assert!(!file.contains("<script") && !file.contains("href"));
 }
 
-/// Printed sheets end between two boxes, where the names of the lanes are repeated, and cover the
-/// whole diagram.
+/// For printing, a tall diagram is split into sheets that together cover all of it. Each page break
+/// falls between two boxes, at a point where the column headings are repeated.
 #[test]
 fn a_high_drawing_is_in_sheets_as_well_that_cut_through_no_box() {
     let turn = |nth: usize| {
@@ -353,16 +355,17 @@ fn who_broadcasts_is_seen_to_wake_who_slept() {
     let file = of_threads(&votes(["election", "receiver"]), DEADLOCK).svg_file("x");
     let svg = Document::parse(&file).unwrap();
     assert_eq!(count(&svg, "path", "arrow wakes"), 1);
-    // It sleeps twice. The second time lasts until the end.
+    // The candidate sleeps twice, and never wakes from the second sleep.
     assert_eq!(count(&svg, "line", "life asleep"), 1);
     assert_eq!(count(&svg, "line", "life stuck"), 1);
     assert_eq!(words(&svg, "stuck"), ["still waits for votes"]);
-    // In any other failure, it may have been woken without having run since.
+    // If the failure is not a deadlock, the candidate is not drawn as stuck, because it may have
+    // been woken and just not run yet.
     let file = of_threads(&votes(["election", "receiver"]), "x").svg_file("x");
     let svg = Document::parse(&file).unwrap();
     assert!(words(&svg, "rest").contains(&"last seen waiting for votes"));
-    // Only sections that changed nothing are hollow: the first of the candidate, and the one in
-    // which it woke.
+    // A critical section that changed nothing is drawn as a hollow (`idle`) box. That applies to
+    // the candidate's two boxes, but not to the receiver's.
     assert_eq!(count(&svg, "rect", "box n1 idle"), 2);
     assert_eq!(count(&svg, "rect", "box n1"), 2);
 }
@@ -409,8 +412,8 @@ fn who_falls_asleep_may_wake_another_before() {
     };
     assert_eq!(drawn(Some(0), true), 1);
     assert_eq!(drawn(None, true), 0);
-    // It was woken but never ran, for example because a bug drops the wake-up: an arrow would be
-    // wrong.
+    // If the notified thread never runs again, for example because a bug drops the wake-up, the
+    // diagram must not show a wake-up arrow.
     assert_eq!(drawn(Some(0), false), 0);
 }
 
@@ -449,7 +452,7 @@ fn who_polls_does_not_fill_the_diagram() {
     let (boxes, more) = drawn(vec![poll(1); 9]);
     assert_eq!((boxes, more), (1, vec!["and 8 more times".into()]));
     assert_eq!(drawn(vec![poll(1); 2]), (2, vec![]));
-    // Polls of another node's lock are not repetitions.
+    // Polls that alternate between two nodes' locks are not collapsed into one box.
     let (boxes, _) = drawn(vec![poll(1), poll(2), poll(1), poll(2)]);
     assert_eq!(boxes, 2);
 }
@@ -461,7 +464,8 @@ fn nothing_is_drawn_over_anything_else() {
         "x",
     ));
     check_layout(&journey());
-    // A nested box that stays open while another thread waits for its lock.
+    // A critical section that contains a nested one, and is still open while another thread waits
+    // for its lock.
     let did = |lane, act| Row::Did(lane, act);
     let rows = vec![
         did(0, Act::Enters(1, "finish a write".into())),
