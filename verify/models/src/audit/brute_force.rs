@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn two_counters_under_one_lock_lose_nothing_and_in_two_sections_they_do() {
+    fn an_increment_is_lost_only_if_split_across_two_critical_sections() {
         let add: &[Op] = &[Lock(0), Add(0), Unlock(0)];
         let found = run(1, &[], &[&[Spawn(1), Spawn(2)], add, add]);
         let values = |found: Explored| {
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn an_if_bears_no_unrelated_broadcast_and_a_while_does() {
+    fn an_unrelated_broadcast_ends_a_single_wait_but_not_a_wait_loop() {
         let keeper: &[Op] = &[
             Lock(0),
             Broadcast(0),
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn every_program_that_is_drawn_is_sound_and_so_are_the_smaller_ones() {
+    fn generated_and_shrunken_programs_are_well_formed() {
         for which in 0..500 {
             let program = Program::draw(7, which);
             assert!(program.is_sound(), "{program}");

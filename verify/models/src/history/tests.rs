@@ -63,7 +63,7 @@ fn a_section_has_the_name_of_its_lock() {
 }
 
 #[test]
-fn a_receipt_names_its_message_with_its_term_and_its_sender() {
+fn a_received_message_is_shown_with_its_term_and_sender() {
     let vote = |from| Event::Handles {
         thread: "receiver",
         message: Message {
@@ -295,7 +295,7 @@ fn a_drawing_is_xml_that_names_every_lane_and_what_broke() {
 /// For printing, a tall diagram is split into sheets that together cover all of it. Each page break
 /// falls between two boxes, at a point where the column headings are repeated.
 #[test]
-fn a_high_drawing_is_in_sheets_as_well_that_cut_through_no_box() {
+fn a_tall_diagram_is_split_into_sheets_without_cutting_a_box() {
     let turn = |nth: usize| {
         let section = || format!("turn {nth}");
         let acts = [
@@ -351,7 +351,7 @@ fn a_high_drawing_is_in_sheets_as_well_that_cut_through_no_box() {
 }
 
 #[test]
-fn who_broadcasts_is_seen_to_wake_who_slept() {
+fn a_broadcast_has_an_arrow_to_the_thread_that_it_wakes() {
     let file = of_threads(&votes(["election", "receiver"]), DEADLOCK).svg_file("x");
     let svg = Document::parse(&file).unwrap();
     assert_eq!(count(&svg, "path", "arrow wakes"), 1);
@@ -371,7 +371,7 @@ fn who_broadcasts_is_seen_to_wake_who_slept() {
 }
 
 #[test]
-fn a_broadcast_that_finds_it_awake_has_no_arrow() {
+fn a_broadcast_that_wakes_no_thread_has_no_arrow() {
     let mut events = votes(["election", "receiver"]);
     // A second broadcast before the candidate runs.
     let again = events[3..7].iter();
@@ -393,7 +393,7 @@ fn a_broadcast_that_finds_it_awake_has_no_arrow() {
 }
 
 #[test]
-fn who_falls_asleep_may_wake_another_before() {
+fn a_wake_up_sent_just_before_a_wait_has_an_arrow() {
     let did = |lane, act| Row::Did(lane, act);
     let sleeps = |lane, rouses: Option<usize>| {
         let mut rows = vec![did(lane, Act::Enters(1, "count the votes".into()))];
@@ -431,7 +431,7 @@ fn a_lost_message_ends_in_a_cross_and_a_repeated_one_arrives_again() {
 }
 
 #[test]
-fn who_polls_does_not_fill_the_diagram() {
+fn repeated_polls_are_collapsed_into_one_box() {
     let poll = |node| {
         let poll = || "poll".to_string();
         [
