@@ -46,8 +46,8 @@
 //! always gets the same verdict. Reaching the limit is a failure, because it is then unknown
 //! whether the history is linearizable.
 //!
-//! For the [model of another service](super::ServiceTest::model), the same search runs on the whole
-//! history, without these reductions. It tries the order of the log first.
+//! For a [user's own model](super::ServiceTest::model), the same search runs on the whole history,
+//! without these reductions. It first tries the operations in the order of the Raft log.
 //!
 //! # Why not a library
 //! As of 2026: `todc-utils` 0.1.1 (last release 2023) has the same search, but no bound, does not
@@ -91,7 +91,7 @@ pub type History = HistoryOf<Command, Reply>;
 #[derive(Clone, Debug)]
 pub struct HistoryOf<C, R> {
     records: Vec<Record<C, R>>,
-    /// The number of calls so far, which is the next moment.
+    /// The number of invocations and replies recorded so far, and so the next `Moment::order`.
     calls: usize,
 }
 
@@ -104,7 +104,8 @@ struct Record<C = Command, R = Reply> {
     outcome: Outcome<R>,
 }
 
-/// A moment: the place in the history, and the time to print.
+/// When an invocation or a reply was recorded. `order` is its position in the history, which the
+/// search uses. `time` is only for display.
 #[derive(Clone, Copy, Debug)]
 struct Moment {
     order: usize,
@@ -207,8 +208,8 @@ pub struct Violation {
     pub key: String,
     /// The reason.
     pub why: Why,
-    /// The relevant operations: one row each, in the order of invocation. Overlapping operations
-    /// are side by side.
+    /// A text timeline of the relevant operations, with one row for each, in order of invocation.
+    /// The bars of concurrent operations overlap horizontally.
     pub picture: String,
 }
 
@@ -220,7 +221,7 @@ pub enum Why {
     NoOrder,
     /// The search reached its bound. Use more keys, fewer clients or fewer unknown outcomes.
     Exhausted {
-        /// The bound.
+        /// The maximum number of states per key.
         states: u64,
     },
 }
@@ -244,8 +245,8 @@ impl std::error::Error for Violation {}
 /// Checks that a history is linearizable, with at most [`STATES`] states per key.
 ///
 /// # Errors
-/// For the first key, in alphabetical order, that is not linearizable or whose search reached the
-/// bound.
+/// A violation for the first key, in alphabetical order, whose operations are not linearizable or
+/// whose search reached the state limit.
 pub fn check(history: &History) -> Result<(), Violation> {
     check_within(history, STATES)
 }
@@ -289,8 +290,9 @@ fn verdict(records: &[&Record], states: u64) -> Verdict {
     Search::new(records.iter().map(|record| record.operation(usize::MAX))).run(states)
 }
 
-/// Reduces a history without a valid order: to the operations up to the first unexplained reply,
-/// without earlier reads that do not matter. Also returns the operation with that reply.
+/// Shrinks a non-linearizable history for the failure report. Cuts it off after the first reply
+/// that no order explains, and drops the early reads that the violation does not depend on. Returns
+/// the remaining operations, and the operation that got the unexplained reply.
 fn shrink<'a>(records: &[&'a Record], states: u64) -> (Vec<&'a Record>, &'a Record) {
     let by_return = |keep: &dyn Fn(&Record) -> bool| {
         let mut kept: Vec<&Record> = records.iter().copied().filter(|r| keep(r)).collect();
@@ -304,8 +306,8 @@ fn shrink<'a>(records: &[&'a Record], states: u64) -> (Vec<&'a Record>, &'a Reco
             .map(|r| r.operation(until));
         matches!(Search::new(operations).run(states), Verdict::NoOrder)
     };
-    // Every prefix of a linearizable history is linearizable, and so is the history without some of
-    // its reads. So both searches can be binary.
+    // A linearizable history stays linearizable if it is cut short or if reads are removed. So
+    // `fails` is monotonic in both arguments, and binary search can find both cut-off points.
     let completed = by_return(&|record| record.returned() < usize::MAX);
     let first = completed.partition_point(|record| !fails(record.returned() + 1, 0));
     let culprit = completed[first.min(completed.len() - 1)];
@@ -320,7 +322,7 @@ fn shrink<'a>(records: &[&'a Record], states: u64) -> (Vec<&'a Record>, &'a Reco
 }
 
 impl<C, R> Record<C, R> {
-    /// The place in the history where it returned. Unfinished operations come last.
+    /// The position of the operation's reply in the history, or `usize::MAX` if it has no reply.
     fn returned(&self) -> usize {
         match self.outcome {
             Outcome::Completed(at, _) => at.order,
@@ -330,7 +332,7 @@ impl<C, R> Record<C, R> {
 }
 
 impl Record {
-    /// Whether its reply shows that it changed nothing.
+    /// Whether the operation only read the value: a completed get, or a failed compare-and-swap.
     fn is_read(&self) -> bool {
         match &self.outcome {
             Outcome::Completed(_, reply) => search::found(&self.command, reply).is_some(),
@@ -338,8 +340,8 @@ impl Record {
         }
     }
 
-    /// The operation as visible before the moment `until`. If it returns later, its outcome is
-    /// still unknown.
+    /// The operation as it appears if the history is cut off before position `until`. If its reply
+    /// is cut off, its outcome is unknown.
     fn operation(&self, until: usize) -> Operation<'_> {
         let outcome = match &self.outcome {
             Outcome::Completed(at, reply) if at.order < until => Some((at.order, reply)),

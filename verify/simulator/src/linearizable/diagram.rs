@@ -7,13 +7,15 @@ use bytes::Bytes;
 
 use super::{Outcome, Record, search};
 
-/// The maximum number of earlier operations, and of unfinished ones, in the diagram.
+/// The diagram shows at most this many operations that completed before the offending operation,
+/// and at most this many that never completed.
 const BEFORE: usize = 8;
 
 /// The maximum length of a value, in characters, that is printed in full.
 const LONGEST: usize = 24;
 
-/// The diagram for a key. It also has the last operation that wrote the unexplained value.
+/// Draws the timeline of one key around `culprit`, the operation whose reply no order explains.
+/// Includes the last operation that could have written the value that `culprit` saw.
 pub(super) fn draw(records: &[&Record], culprit: &Record) -> String {
     let wrote = records.iter().rev().find(|record| {
         record.invoked.order < culprit.returned()
@@ -22,8 +24,8 @@ pub(super) fn draw(records: &[&Record], culprit: &Record) -> String {
     draw_rows(records, culprit, wrote.copied(), describe)
 }
 
-/// One row for the unexplained operation, for each one that overlaps with it, for the last ones
-/// before it, and for `related`. `describe` gives the text of a row.
+/// Draws one row per operation: for `culprit`, whose reply no order explains, for the operations
+/// that overlap or closely precede it, and for `related`. `describe` returns a row's label.
 pub(super) fn draw_rows<C, R>(
     records: &[&Record<C, R>],
     culprit: &Record<C, R>,
@@ -46,7 +48,7 @@ pub(super) fn draw_rows<C, R>(
     rows.sort_by_key(|record| record.invoked.order);
     rows.dedup_by_key(|record| record.invoked.order);
 
-    // One column for each moment at which one of them starts or ends.
+    // The timeline has one column for each invocation and each reply of the selected operations.
     let mut moments: Vec<usize> = rows
         .iter()
         .flat_map(|record| [record.invoked.order, record.returned()])
@@ -85,7 +87,7 @@ pub(super) fn draw_rows<C, R>(
     diagram
 }
 
-/// The value that the operation found, if its reply shows it.
+/// The value that the operation observed, if its reply reveals one.
 fn seen(record: &Record) -> Option<&Bytes> {
     let Outcome::Completed(_, reply) = &record.outcome else {
         return None;
@@ -97,7 +99,7 @@ fn seen(record: &Record) -> Option<&Bytes> {
     }
 }
 
-/// Whether the operation can have written a value that ends like this.
+/// Whether the operation could have produced `value`, by writing all of it or appending its suffix.
 fn writes(record: &Record, value: &Bytes) -> bool {
     match &record.command {
         Command::Put { value: new, .. } | Command::CompareAndSwap { new, .. } => new == value,
@@ -106,7 +108,7 @@ fn writes(record: &Record, value: &Bytes) -> bool {
     }
 }
 
-/// The command, its reply, and the times.
+/// Formats an operation's command, its reply, and its start and end times.
 fn describe(record: &Record) -> String {
     let command = match &record.command {
         Command::Put { value, .. } => format!("put {}", quoted(value)),
@@ -136,7 +138,7 @@ fn found(value: &Option<Bytes>) -> String {
     value.as_ref().map_or("nothing".into(), quoted)
 }
 
-/// The value in quotes. A long one is shortened in the middle.
+/// Formats a value in quotes, and omits the middle of a long value.
 fn quoted(value: &Bytes) -> String {
     let text = value.escape_ascii().to_string();
     if text.len() <= LONGEST {

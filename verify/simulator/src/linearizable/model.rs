@@ -6,14 +6,18 @@ use super::diagram::draw_rows;
 use super::search::{State, Verdict, depth_first};
 use super::{HistoryOf, Outcome, Record};
 
-/// The maximum number of states beyond one per operation. Each has a copy of the model.
+/// The search visits at most one state per operation, plus this many for backtracking. The limit is
+/// low because each state holds a clone of the model.
 const DETOURS: u64 = 5_000;
 
-/// Checks that the operations have an order that `step` accepts, beginning with `initial`. The
-/// search first tries the order by `rank`. `show` describes a command with its reply.
+/// Checks that `history` is linearizable for a model that starts as `initial`.
+///
+/// `step` applies a command to the model, and returns whether the observed reply is correct. The
+/// search first tries the operations in ascending order of `rank`. `show` formats a command and its
+/// reply for the diagram.
 ///
 /// # Errors
-/// The reason, and a diagram of the operations around the first one that does not fit.
+/// An explanation, with a diagram around the first operation that fails in `rank` order.
 ///
 /// # Panics
 /// If an operation has no reply.
@@ -28,7 +32,9 @@ pub(crate) fn check<C, R, S: Clone + PartialEq>(
     let step = |model: &mut S, record: &Record<C, R>| step(model, &record.command, reply(record));
     let period = |record: &&Record<C, R>| (record.invoked.order, record.returned());
 
-    // A model has no order, so a state has its number among those after the same operations.
+    // The search needs state values that are `Ord`, but `S` is only `PartialEq`. So keep a list of
+    // the distinct models for each set of linearized operations, and use a model's index in that
+    // list as the state's value.
     let mut models = BTreeMap::from([((0, Vec::new()), vec![initial.clone()])]);
     let next = |state: &State<usize>, enabled: &[usize]| {
         let before = models[&(state.first, state.ahead.clone())][state.value].clone();
@@ -88,7 +94,8 @@ mod tests {
 
     use super::*;
 
-    /// Two clients take a ticket, and get these numbers. The log has the first client first.
+    /// Checks a history in which two clients each take a ticket from a counter, and receive
+    /// `numbers`. Client 0 comes first in the log. `overlap` makes the two calls concurrent.
     fn tickets(overlap: bool, numbers: [u64; 2]) -> Result<(), String> {
         let (mut history, at) = (HistoryOf::new(), Time::ZERO);
         let first = history.invoke(at, 0, 0);

@@ -5,50 +5,53 @@ use std::collections::{BTreeMap, BTreeSet};
 use biglock::kv::{Command, Reply};
 use bytes::Bytes;
 
-/// One operation on the key. Moments are places in the history.
+/// One operation on the key. Its invocation and return are positions in the history, not
+/// timestamps.
 #[derive(Clone, Copy)]
 pub(super) struct Operation<'a> {
     pub command: &'a Command,
     pub invoked: usize,
-    /// When it returned, and with which reply. `None` if that is unknown.
+    /// When the operation returned, and its reply. `None` if the outcome is unknown.
     pub outcome: Option<(usize, &'a Reply)>,
 }
 
 /// The result of a search.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// An order was found after so many states.
+    /// A valid order was found after visiting `states` states.
     Linearizable {
         states: u64,
     },
     NoOrder,
-    /// The bound was reached. The state that got farthest waited for the operation that was invoked
-    /// at this moment.
+    /// The search reached its state limit. `furthest` is the invocation position of the first
+    /// operation that the most advanced attempt had not linearized.
     Exhausted {
         furthest: usize,
     },
 }
 
-/// The value of the key, as far as it matters.
+/// The key's value during the search. All values that no client observed are treated as one value,
+/// which reduces the number of states.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Value {
-    /// The value, or what an append makes of it, may be read.
+    /// A value that may matter: an operation observed it, or observed a longer value that appends
+    /// could turn it into. `None` means that the key is absent.
     Seen(Option<Bytes>),
-    /// Neither the value nor anything that starts with it was ever read. Only a put or a delete
-    /// leads back to a value that matters.
+    /// A value that was never observed, not even as a prefix of a longer value. It stays `Unseen`
+    /// until a put or delete replaces it.
     Unseen,
 }
 
-/// A partial order: the ordered operations and the resulting value. Two orders with the same state
-/// can continue in the same ways.
+/// A search state: the set of operations linearized so far, and the resulting value. Their order is
+/// not stored, because it does not affect how the search can continue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct State<V> {
-    /// All completed operations before this one, in the order of invocation, are ordered. This one
-    /// is not.
+    /// The index of the first completed operation, in order of invocation, that is not yet
+    /// linearized.
     pub(super) first: usize,
-    /// Further ordered operations that completed, sorted.
+    /// The sorted indexes of the completed operations after `first` that are already linearized.
     pub(super) ahead: Vec<usize>,
-    /// Ordered operations with an unknown outcome, sorted.
+    /// The sorted indexes into `Search::unknown` of the operations that are already linearized.
     used: Vec<usize>,
     pub(super) value: V,
 }
@@ -59,7 +62,8 @@ pub(super) struct Search<'a> {
     /// The operations with an unknown outcome that may have changed something, in the order of
     /// invocation.
     unknown: Vec<Operation<'a>>,
-    /// Every value that was read, or that an unknown compare-and-swap may find.
+    /// Every value that an operation observed, plus the expected value of each compare-and-swap
+    /// whose outcome is unknown.
     seen: BTreeSet<Bytes>,
     /// For each value, the operations that read it or may write it.
     uses: BTreeMap<Option<Bytes>, Uses>,
@@ -68,11 +72,11 @@ pub(super) struct Search<'a> {
 /// The operations that involve one value, as sorted indexes.
 #[derive(Default)]
 struct Uses {
-    /// Completed operations that found it.
+    /// The completed operations that observed the value.
     needed: Vec<usize>,
-    /// Completed operations that may write it.
+    /// The completed operations that could produce the value.
     left: Vec<usize>,
-    /// Operations with an unknown outcome that may write it.
+    /// The operations with an unknown outcome that could produce the value.
     left_unknown: Vec<usize>,
 }
 
@@ -83,21 +87,21 @@ struct Completed<'a> {
     returned: usize,
     reply: &'a Reply,
     sees: Sees<'a>,
-    /// Whether it is a put of a value that was never read.
+    /// Whether this is a put whose value was never observed, not even as a prefix.
     invisible: bool,
 }
 
-/// What an operation shows about the value that it found.
+/// What an operation's reply reveals about the key's value just before the operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Sees<'a> {
     Nothing,
-    /// It found this value and did not change it.
+    /// A get or a failed compare-and-swap observed this value.
     Read(&'a Option<Bytes>),
-    /// It found this value and replaced it.
+    /// A successful compare-and-swap observed this value and replaced it.
     Swap(&'a Option<Bytes>),
 }
 
-/// The value that the command found and did not change, if the reply shows it.
+/// The value that a get or a failed compare-and-swap observed. `None` for all other operations.
 pub(super) fn found<'a>(command: &Command, reply: &'a Reply) -> Option<&'a Option<Bytes>> {
     match (command, reply) {
         (Command::Get { .. }, Reply::Value(value))
@@ -106,7 +110,7 @@ pub(super) fn found<'a>(command: &Command, reply: &'a Reply) -> Option<&'a Optio
     }
 }
 
-/// Whether the command can write this value.
+/// Whether the command could leave the key with this value.
 fn may_leave(command: &Command, value: &Option<Bytes>) -> bool {
     match (command, value) {
         (Command::Put { value: new, .. }, Some(value))
@@ -118,7 +122,8 @@ fn may_leave(command: &Command, value: &Option<Bytes>) -> bool {
 }
 
 fn first_that_begins_with<'s>(seen: &'s BTreeSet<Bytes>, value: &Bytes) -> Option<&'s Bytes> {
-    // The first value that is not less. If any value starts with this one, then it does.
+    // In sorted order, the values with the prefix `value` come first among those that are at least
+    // `value`. So only the first element of the range needs checking.
     let first = seen.range(value.clone()..).next();
     first.filter(|seen| seen.starts_with(value))
 }
@@ -198,8 +203,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether a replaced value must still be read in this state, while no remaining operation can
-    /// restore it.
+    /// Whether overwriting the value `gone` has made `state` a dead end: a remaining operation must
+    /// still observe that value, but no remaining operation can write it again.
     fn misses(&self, gone: &Value, state: &State<Value>) -> bool {
         let Value::Seen(gone) = gone else {
             return false;
@@ -207,7 +212,7 @@ impl<'a> Search<'a> {
         let Some(uses) = self.uses.get(gone) else {
             return false;
         };
-        // The last operations are the most likely to be still missing.
+        // Scan backwards, because the latest operations are the least likely to be linearized yet.
         uses.needed.iter().rev().any(|&at| !state.has(at))
             && !uses.left.iter().rev().any(|&at| !state.has(at))
             && !uses
@@ -224,8 +229,9 @@ impl<'a> Search<'a> {
         depth_first(&invoked, Value::Seen(None), bound, enabled, next)
     }
 
-    /// Orders every read that matches and, where the value does not matter, every put of an unread
-    /// value. Returns the completed operations that may come next.
+    /// Linearizes the operations that never need backtracking: reads that match the current value,
+    /// and, while the value is `Unseen`, puts of other unobserved values. Returns the completed
+    /// operations that may come next.
     fn order_harmless(&self, state: &mut State<Value>) -> Vec<usize> {
         loop {
             let enabled = state.enabled(&self.completed, |done| (done.invoked, done.returned));
@@ -240,9 +246,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Orders the possible puts of unread values directly before this blind write. At any other
-    /// place, the value that they write and the one that they replace would be replaced before the
-    /// next read, too.
+    /// If `before` is a put or a delete, linearizes all enabled puts of unobserved values directly
+    /// before it, where they are overwritten at once.
+    ///
+    /// This loses no valid order. Wherever else such a put could go, it would also have to be
+    /// overwritten before the next read, so moving it here changes no reply.
     fn hide(&self, before: &Command, enabled: &[usize], state: &mut State<Value>) {
         if matches!(before, Command::Put { .. } | Command::Delete { .. }) {
             for &at in enabled.iter().filter(|&&at| self.completed[at].invisible) {
@@ -290,12 +298,13 @@ impl<'a> Search<'a> {
             let Err(place) = state.used.binary_search(&at) else {
                 continue;
             };
-            // Of two equivalent operations, only the first is tried.
+            // If several unused operations have the same command, try only the earliest.
             let twin = |earlier: usize| {
                 self.unknown[earlier].command == operation.command
                     && state.used.binary_search(&earlier).is_err()
             };
-            // An operation without a visible effect can be omitted.
+            // An operation with an unknown outcome may never have run, so skip it unless its effect
+            // could be observed.
             if let Some(value) = self.apply(operation.command, None, &state.value)
                 && value != state.value
                 && value != Value::Unseen
@@ -316,8 +325,9 @@ impl<'a> Search<'a> {
         next
     }
 
-    /// How much the possible next operations need a value. One that needs exactly this value ranks
-    /// before one that needs a value starting with it; then the one that had to return first.
+    /// Ranks `value` by how useful it is to the `enabled` operations; lower is better. The first
+    /// number is 0 if an operation observed exactly this value, 1 if an operation observed a value
+    /// with this prefix, and 2 otherwise. Ties go to the operation that returned first.
     fn wanted(&self, value: &Value, enabled: &[usize]) -> (u8, usize) {
         let Value::Seen(value) = value else {
             return (2, 0);
@@ -339,13 +349,15 @@ impl<'a> Search<'a> {
         wants.min().unwrap_or((2, 0))
     }
 
-    /// The value after a completed operation, if it can have found this one.
+    /// Applies the completed operation `at` to `value`, and returns the new value. Returns `None`
+    /// if the operation's recorded reply rules out `value`.
     fn completed(&self, at: usize, value: &Value) -> Option<Value> {
         let Completed { command, reply, .. } = self.completed[at];
         self.apply(command, Some(reply), value)
     }
 
-    /// The value after a command. `None` if its reply would differ.
+    /// Runs `command` on the value `found`, and returns the new value. Returns `None` if the
+    /// command could not have given the recorded `reply`.
     fn apply(&self, command: &Command, reply: Option<&Reply>, found: &Value) -> Option<Value> {
         let sees_or_swaps = matches!(
             command,
@@ -353,7 +365,7 @@ impl<'a> Search<'a> {
         );
         let mut value = match found {
             Value::Seen(value) => value.clone(),
-            // The value was never read, so no successful comparison can have found it.
+            // A get or compare-and-swap here would have observed the value, but no operation did.
             Value::Unseen if sees_or_swaps => return None,
             Value::Unseen => None,
         };
@@ -372,16 +384,19 @@ impl<'a> Search<'a> {
             return Value::Seen(None);
         };
         match first_that_begins_with(&self.seen, &value) {
-            // A slice of the value that was read, so that the states share the memory.
+            // Store a slice of the observed value, so that the search states share its memory.
             Some(seen) => Value::Seen(Some(seen.slice(..value.len()))),
             None => Value::Unseen,
         }
     }
 }
 
-/// Searches an order of the completed operations, which were `invoked` at these moments, through at
-/// most `bound` states. `enabled` returns the operations that may come next, and may first order
-/// some. `next` returns the successors of a state; the one with the smallest rank is tried first.
+/// Searches depth first for a linearization of the completed operations, visiting at most `bound`
+/// states. `invoked` holds the position of each operation's invocation in the history.
+///
+/// `enabled` returns the operations that may come next, and may first advance the state past
+/// operations that need no backtracking. `next` returns a state's successors, which are tried in
+/// ascending order of rank.
 pub(super) fn depth_first<V: Ord, Rank: Ord + Copy>(
     invoked: &[usize],
     initial: V,
@@ -420,8 +435,9 @@ pub(super) fn depth_first<V: Ord, Rank: Ord + Copy>(
 }
 
 impl<V> State<V> {
-    /// The completed operations that may come next: those that were invoked before the first of
-    /// them had to return. `period` returns these two moments.
+    /// The completed operations that may be linearized next. An operation qualifies if no other
+    /// remaining operation returned before it was invoked. `period` returns the positions of an
+    /// operation's invocation and return.
     pub(super) fn enabled<O>(
         &self,
         completed: &[O],
@@ -442,12 +458,12 @@ impl<V> State<V> {
         enabled
     }
 
-    /// Whether a completed operation is ordered.
+    /// Whether the completed operation `at` is already linearized.
     fn has(&self, at: usize) -> bool {
         at < self.first || self.ahead.binary_search(&at).is_ok()
     }
 
-    /// Orders a completed operation.
+    /// Marks the completed operation `at` as linearized.
     pub(super) fn order(&mut self, at: usize) {
         if let Err(place) = self.ahead.binary_search(&at) {
             self.ahead.insert(place, at);

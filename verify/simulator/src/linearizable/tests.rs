@@ -13,7 +13,8 @@ fn value(text: &'static str) -> Option<Bytes> {
     Some(text.into())
 }
 
-/// Records operations. `run` records one that overlaps with no other.
+/// Builds a history for a test. Use `begin` and `end` for concurrent operations, and `run` for an
+/// operation that returns immediately.
 #[derive(Default)]
 struct Story {
     history: History,

@@ -1,5 +1,5 @@
-//! With thousands of operations of twenty clients, the number of states is bounded, and a wrong
-//! reply is found.
+//! Tests the checker on large histories, with thousands of operations from twenty clients. The
+//! search must visit few states, and must still find a single wrong reply.
 
 use super::*;
 
@@ -9,9 +9,9 @@ struct Load {
     operations: usize,
     clients: usize,
     keys: usize,
-    /// How many of a thousand operations time out. Half of them take effect later.
+    /// How many operations in a thousand time out. Half of those still take effect later.
     unknown: u32,
-    /// Whether every value is unique. Otherwise there are three.
+    /// Whether every written value is unique. Otherwise the clients choose among three values.
     distinct: bool,
     /// The commands to choose from.
     mix: &'static [Kind],
@@ -41,12 +41,12 @@ const LOAD: Load = Load {
 /// The state of a client's operation.
 enum Stage {
     Invoked(OperationId, Command),
-    /// It has taken effect and will get this reply.
+    /// The operation has taken effect, and will return this reply.
     Applied(OperationId, Reply),
 }
 
-/// The history of a correct store under this load. Every operation is invoked, takes effect, and
-/// returns; other clients may act between any two of these.
+/// Generates the history of a correct store under this load. Each operation has three steps: it is
+/// invoked, takes effect, and returns. The steps of different clients interleave at random.
 fn history(load: Load, seed: u64) -> History {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut history = History::new();
@@ -104,7 +104,7 @@ fn history(load: Load, seed: u64) -> History {
     history
 }
 
-/// The number of states for all keys.
+/// The total number of states that the search visits, over all keys.
 fn states(history: &History) -> u64 {
     let mut keys: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
     for record in &history.records {
@@ -119,7 +119,8 @@ fn states(history: &History) -> u64 {
     states.sum()
 }
 
-/// Checks three seeds of a load: at most so many states per operation.
+/// Asserts that the search visits at most `states_per_operation` states per operation on average,
+/// for three random histories with this load.
 fn costs_at_most(load: Load, states_per_operation: u64) {
     for seed in 0..3 {
         let states = states(&history(load, seed));
@@ -172,7 +173,7 @@ fn one_key_for_all_takes_more_but_ends() {
     );
 }
 
-/// One operation in fifty.
+/// One operation in fifty times out, so its outcome is unknown.
 #[test]
 fn unknown_outcomes_take_few_states() {
     let unknown = 20;
@@ -197,7 +198,8 @@ fn unknown_outcomes_take_few_states() {
     );
 }
 
-/// A read in the middle gets the reply of another read, a hundred operations earlier.
+/// Plants a stale read in the middle of the history, by giving it the value that its key had about
+/// a hundred reads earlier.
 #[test]
 fn one_stale_read_among_thousands_is_found() {
     for seed in 0..3 {

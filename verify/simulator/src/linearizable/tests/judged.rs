@@ -1,4 +1,5 @@
-//! Small histories with a known verdict. `slow` covers the other histories of this size.
+//! Tests the checker on small example histories with a known verdict. The `slow` module tests
+//! random histories of a similar size.
 
 use super::*;
 
@@ -105,7 +106,8 @@ fn a_reply_to_another_question_is_wrong() {
     }
 }
 
-/// The effect may come long after the client gave up, or without a record that it did.
+/// A write without a reply may take effect much later, whether or not the history records that its
+/// client gave up.
 #[test]
 fn an_unknown_write_may_take_effect_late() {
     for gives_up in [true, false] {
@@ -174,7 +176,8 @@ fn an_unknown_swap_may_have_swapped() {
     story.is_wrong();
 }
 
-/// One unknown write prepares the value for another one, and the value between was never read.
+/// The read is explained only if three writes with unknown outcomes all took effect in sequence,
+/// although no client read the intermediate values.
 #[test]
 fn unknown_writes_may_build_on_each_other() {
     let mut story = Story::default();
@@ -213,7 +216,7 @@ fn the_wrong_key_is_named_and_no_other_is_shown() {
     );
 }
 
-/// A hundred writes and a thousand reads lead to about a dozen rows.
+/// For a history of a hundred writes and a thousand reads, the diagram has fewer than a dozen rows.
 #[test]
 fn the_diagram_is_small() {
     let mut story = Story::default();
@@ -237,7 +240,7 @@ fn the_diagram_is_small() {
     );
 }
 
-/// The write may be long ago.
+/// The diagram includes the write whose value a stale read returned, however old that write is.
 #[test]
 fn the_diagram_has_the_write_that_was_seen() {
     let mut story = Story::default();

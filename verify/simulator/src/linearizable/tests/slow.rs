@@ -22,8 +22,8 @@ fn slow(records: &[&Record], value: &Option<Bytes>) -> bool {
     })
 }
 
-/// Up to seven operations of up to four clients on one key with few values. Most replies are
-/// correct.
+/// Generates a random history of up to seven operations on one key, at most four of them
+/// concurrent. It uses only a few distinct values, and most replies are correct.
 fn any_history(random: &mut fastrand::Rng) -> History {
     const VALUES: [&str; 5] = ["", "a", "b", "ab", "aa"];
     let text = |random: &mut fastrand::Rng| VALUES[random.usize(..VALUES.len())];
@@ -31,7 +31,7 @@ fn any_history(random: &mut fastrand::Rng) -> History {
     let any = |random: &mut fastrand::Rng| maybe(random).map(|&text| Bytes::from(text));
     let mut history = History::new();
     let mut running: Vec<(OperationId, Reply)> = Vec::new();
-    // A store that runs each command when it is invoked.
+    // The correct replies come from this store, which runs each command as soon as it is invoked.
     let mut store = None;
     let operations = random.usize(2..=7);
     while history.len() < operations || !running.is_empty() {
