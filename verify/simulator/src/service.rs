@@ -150,7 +150,7 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
     /// at a time.
     ///
     /// # Panics
-    /// If it is zero.
+    /// If `nodes` is zero.
     pub fn nodes(mut self, nodes: u64) -> Self {
         assert!(nodes > 0, "a test needs at least one node");
         self.size.nodes = nodes;
@@ -160,7 +160,7 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
     /// Sets the number of clients.
     ///
     /// # Panics
-    /// If it is zero.
+    /// If `clients` is zero.
     pub fn clients(mut self, clients: usize) -> Self {
         assert!(clients > 0, "a test needs at least one client");
         self.size.clients = clients;
@@ -171,7 +171,7 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
     /// stop and the cluster must recover.
     ///
     /// # Panics
-    /// If it is zero.
+    /// If `duration` is zero.
     pub fn duration(mut self, duration: Duration) -> Self {
         assert!(!duration.is_zero(), "a test needs a duration above zero");
         self.size.duration = duration;
@@ -189,8 +189,8 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
     /// Runs the test once per seed, and returns a summary of each run.
     ///
     /// # Panics
-    /// With the [`Failure`] of the first seed that fails, and in the cases in which
-    /// [`try_run`](Self::try_run) panics.
+    /// If a seed fails, with its [`Failure`] as the message. Also panics whenever
+    /// [`try_run`](Self::try_run) does.
     #[track_caller]
     pub fn run(&self) -> Vec<Summary> {
         match self.try_run() {
@@ -215,7 +215,9 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
         self.run_seeds(seeds, wait_for_the_second_after)
     }
 
-    /// `wait` returns when the real clock has visibly advanced from this time.
+    /// Runs all seeds, and then replays the first seed's log to detect a dependence on the wall
+    /// clock. `wait` gets the wall-clock time at which the first seed finished, and must return
+    /// only once the state machine would read a later time.
     fn run_seeds(
         &self,
         mut seeds: RangeInclusive<u64>,

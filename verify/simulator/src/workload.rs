@@ -7,7 +7,8 @@ use fastrand::Rng;
 
 use super::linearizable::HistoryOf;
 
-/// A client of a [`ServiceTest`](super::ServiceTest) that needs its next command.
+/// A client of a [`ServiceTest`](super::ServiceTest), as passed to the workload function that
+/// chooses the client's next command.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ServiceClient {
@@ -61,7 +62,7 @@ pub(super) const LONGEST_COMMAND: usize = 1 << 20;
 /// A command that a client has sent.
 #[derive(Debug)]
 pub(super) struct ServiceCall {
-    /// Its session, and its number in that session.
+    /// The session ID and sequence number, which identify the command in the log.
     pub(super) id_in_log: (u64, u64),
     pub(super) command: Bytes,
 }

@@ -17,7 +17,8 @@ use fastrand::Rng;
 use super::instance::{Instance, Order, Service};
 use crate::Sim;
 
-/// The mistakes. An earlier one may also cause the symptoms of a later one.
+/// The state machine bugs that the audit can diagnose. A bug can also cause the symptoms of those
+/// listed after it, so the audit reports the earliest variant that it finds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Mistake {
     NotDeterministic,
@@ -66,20 +67,22 @@ impl Mistake {
 /// A mistake with its evidence.
 type Finding = (Mistake, String);
 
-/// Runs a step of an experiment. Its error or panic is evidence of this mistake.
+/// Runs one step of an experiment. If the step fails or panics, blames the failure on `mistake`.
 fn blame<T>(mistake: Mistake, step: impl FnOnce() -> Result<T, String>) -> Result<T, Finding> {
     catch(step).flatten().map_err(|why| (mistake, why))
 }
 
-/// How often two instances are compared while they apply the log.
+/// The maximum number of points in the log at which the determinism check compares two instances.
 const COMPARISONS: usize = 32;
-/// The number of experiments with snapshots at random entries.
+/// The number of random log indexes at which the audit tests taking and restoring a snapshot.
 const SNAPSHOTS: usize = 8;
-/// For how many entries they continue after the snapshot.
+/// The number of entries that a snapshot experiment applies after restoring the snapshot.
 const WINDOW: usize = 100;
-/// After a failure, the number of experiments of each kind. A hash order may be right by chance.
+/// When diagnosing a failure, the audit repeats the determinism check this many times, because two
+/// hash maps may iterate in the same order by chance. It also replays up to this many of the run's
+/// snapshot restores.
 const DIAGNOSIS: usize = 24;
-/// The number of commands that a failure shows.
+/// The number of recent commands that a failure report lists.
 const LAST_COMMANDS: usize = 6;
 
 pub(super) struct Audit<'a, M> {
@@ -87,9 +90,10 @@ pub(super) struct Audit<'a, M> {
     reference: Instance<M>,
     /// The committed entries, from index 1.
     log: Vec<Entry>,
-    /// The replies of the reference to them.
+    /// The reference instance's reply to each entry in `log`.
     replies: Vec<Reply>,
-    /// Whether the reference has failed, which needs no diagnosis.
+    /// Whether the reference instance itself has panicked or violated an invariant. Such a failure
+    /// is reported directly, without further experiments.
     is_broken: bool,
     random: Rng,
 }
@@ -112,7 +116,8 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         }
     }
 
-    /// Applies the newly committed entries to the reference. If that fails, it ends the run.
+    /// Applies the newly committed entries to the reference instance. Panics to end the run if
+    /// `apply` or an invariant fails.
     pub(super) fn follow(&mut self, sim: &Sim) {
         while let Some(entry) = sim.committed(self.log.len() as u64 + 1) {
             self.log.push(entry.clone());
@@ -127,18 +132,19 @@ impl<'a, M: StateMachine> Audit<'a, M> {
             };
             if let Err(why) = checked {
                 self.is_broken = true;
-                // The panic of the user's code is already printed.
+                // Skip the panic hook, which has already printed the panic in the user's code.
                 std::panic::resume_unwind(Box::new(why + &self.last_commands(index)));
             }
         }
     }
 
-    /// Judges a run that has ended with this result.
+    /// Runs the experiments after the simulation has ended with the result `ran`. If the simulation
+    /// or an experiment failed, returns the most likely cause, or else the original error.
     pub(super) fn conclude(&mut self, sim: &Sim, ran: Result<(), String>) -> Result<(), String> {
         if self.is_broken {
             return ran;
         }
-        // A run that failed may have committed entries in its last event.
+        // Catch up first: a failed run may have committed entries during the event that panicked.
         catch(|| self.follow(sim))?;
         let mut cuts: Vec<_> = (0..SNAPSHOTS).map(|_| self.random_cut()).collect();
         let checked = ran.and_then(|()| self.check_nodes(sim)).and_then(|()| {
@@ -160,12 +166,14 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         Err(found.min_by_key(|finding| finding.0).map_or(symptom, text))
     }
 
-    /// Applies the log again, after the real clock has advanced.
+    /// Replays the log to detect an `apply` that reads the wall clock. Call this after the clock
+    /// has advanced.
     pub(super) fn check_later(&mut self) -> Result<(), String> {
         self.check_replay(Mistake::ReadsClock).map_err(text)
     }
 
-    /// For the session and number of each command, the index of the entry at which it ran.
+    /// Maps each command's session ID and sequence number to the log index at which it ran. For a
+    /// retried command, that is its first entry.
     pub(super) fn indexes_of_calls(&self) -> BTreeMap<(u64, u64), u64> {
         let mut indexes = BTreeMap::new();
         for (index, entry) in (1..).zip(&self.log) {
@@ -176,13 +184,15 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         indexes
     }
 
-    /// The index of an old state, and the later index of a snapshot that replaces it.
+    /// Picks random log indexes `(old, last)` for `check_snapshot`: an instance that has applied up
+    /// to `old` will restore a snapshot taken at `last`.
     fn random_cut(&mut self) -> (usize, usize) {
         let last = self.random.usize(..=self.log.len());
         (self.random.usize(..=last), last)
     }
 
-    /// The nodes agree with each other, or the run would have failed. They may all be wrong.
+    /// Compares the nodes' replies with those of the reference instance. The simulation has only
+    /// checked that the nodes agree with each other, so they could all be wrong in the same way.
     fn check_nodes(&self, sim: &Sim) -> Result<(), String> {
         for (index, entry) in (1..).zip(&self.log) {
             let term = entry.term;
@@ -194,8 +204,12 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         Ok(())
     }
 
-    /// Later commands may overwrite a difference that no reply shows. So two more instances are
-    /// compared on the way, with each other only: their snapshots might change their states.
+    /// Checks that applying the same log always gives the same replies and states.
+    ///
+    /// Comparing replies and final states is not enough, because later commands may overwrite a
+    /// difference that no reply reveals. So two fresh instances are also compared at intervals. The
+    /// reference instance is not used for this, because a comparison takes snapshots, and a buggy
+    /// `snapshot` could change its state.
     fn check_determinism(&mut self) -> Result<(), Finding> {
         self.check_replay(Mistake::NotDeterministic)?;
         let stride = self.log.len() / COMPARISONS + 1;
@@ -208,11 +222,12 @@ impl<'a, M: StateMachine> Audit<'a, M> {
                 same.map_err(|why| why + &self.last_commands(a.applied))
             })
         });
-        // The experiments with snapshots name the cause of a panic.
+        // Ignore a panic here. The snapshot experiments will diagnose its cause more precisely.
         blame(Mistake::NotDeterministic, || compared.unwrap_or(Ok(())))
     }
 
-    /// A new instance applies the log exactly as the reference did.
+    /// Replays the log on a new instance, one entry at a time like the reference instance. Blames
+    /// `mistake` if the replies or the final states differ.
     fn check_replay(&mut self, mistake: Mistake) -> Result<(), Finding> {
         blame(mistake, || {
             let mut twin = self.service.instance();
@@ -224,8 +239,9 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         })
     }
 
-    /// Restores a snapshot of the entry `last` in new instances and in those that are at `old`.
-    /// They must continue like the source of the snapshot for `window` entries.
+    /// Takes a snapshot at index `last`, and restores it both into empty instances and into
+    /// instances that have applied up to `old`. For the next `window` entries, each restored
+    /// instance must behave like one that applied the whole log.
     fn check_snapshot(&self, (old, last): (usize, usize), window: usize) -> Result<(), Finding> {
         let end = self.log.len().min(last + window);
         let at = |index| {
@@ -234,7 +250,8 @@ impl<'a, M: StateMachine> Audit<'a, M> {
                 self.advance(&mut instance, index).map(|()| instance)
             })
         };
-        // The source of the snapshots continues. `before` and `after` show the states of its way.
+        // `source` takes the snapshots and then keeps applying entries. `before` and `after` hold
+        // the expected states at `last` and at `end`.
         let (mut source, mut before, mut after) = (at(last)?, at(last)?, at(last)?);
         blame(Mistake::DependsOnBatches, || self.advance(&mut after, end))?;
         let (data, mut frozen) = blame(Mistake::SnapshotChangesState, || {
@@ -294,7 +311,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         ))
     }
 
-    /// The last commands up to this entry, with the replies of the reference.
+    /// Formats the last few commands up to index `last`, with the reference instance's replies.
     fn last_commands(&self, last: usize) -> String {
         let line = |index: usize| Some((index, self.describe(index, self.replies.get(index - 1))?));
         let lines: Vec<_> = (1..=last)
@@ -309,7 +326,8 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         text
     }
 
-    /// The command of an entry with this reply. `None` for other entries.
+    /// Formats the command at `index` together with `reply`. Returns `None` if the entry is not a
+    /// client command, or if its session rejected it.
     fn describe(&self, index: usize, reply: Option<&Reply>) -> Option<String> {
         let (_, command) = call(&self.log[index - 1])?;
         let plain = || format!("\"{}\"", command.escape_ascii());
@@ -324,7 +342,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
     }
 }
 
-/// The session and number of the command in an entry, and the command.
+/// If the entry holds a client command, returns `((session ID, sequence number), command)`.
 fn call(entry: &Entry) -> Option<((u64, u64), &Bytes)> {
     let Payload::Session(request) = &entry.payload else {
         return None;

@@ -32,7 +32,7 @@ enum Fault {
     ReplaceMember,
 }
 
-/// Each round has all faults, in a random order.
+/// The faults to inject. Each round injects every fault once, in a random order.
 const ROUND: [Fault; 8] = [
     Fault::Crash,
     Fault::CrashAll,
@@ -44,21 +44,23 @@ const ROUND: [Fault; 8] = [
     Fault::ReplaceMember,
 ];
 
-/// The time for the recovery. A node that was told of its removal asks again after a long pause.
+/// How long the cluster may take to recover once the faults end. The limit is generous, because a
+/// node that was told of its removal waits a long time before it contacts the cluster again.
 const RECOVERY: Duration = Duration::from_secs(120);
 
-/// Is called after each event.
+/// A callback that runs after each simulation event.
 type Observer<'a> = &'a mut dyn FnMut(&Sim);
 
 pub(super) struct Cluster {
     pub(super) sim: Sim,
     size: Size,
-    /// The seed, and the faults so far.
+    /// The seed, and the numbers of crashes and partitions so far.
     summary: Summary,
 }
 
 impl Cluster {
-    /// The founders and a node that waits to be added. None of them runs yet.
+    /// Creates the initial members, plus one spare node that waits to be added. Starts none of
+    /// them.
     pub(super) fn new(
         seed: u64,
         size: Size,
@@ -76,7 +78,8 @@ impl Cluster {
                 keep_entries: sim.random().u64(..8),
                 ..Settings::new(id, members.unwrap_or_default())
             };
-            // Nodes with an even number keep snapshots in files: they freeze and stream the state.
+            // `add_machine` gives nodes with an even ID snapshot files. Those nodes exercise
+            // `freeze` and `restore_from`, while the others use `snapshot` and `restore`.
             sim.add_machine(settings, DiskFaults::default());
         }
         for machine in sim.machines.values_mut() {
@@ -97,7 +100,8 @@ impl Cluster {
         Cluster { sim, size, summary }
     }
 
-    /// Runs the clients under faults, and then until all members have applied all commands.
+    /// Runs the clients while injecting faults. Then repairs everything, and runs until all members
+    /// have applied all commands.
     pub(super) fn run(&mut self, workload: &NextCommand, observer: Observer<'_>) {
         self.sim.start_all();
         for _ in 0..self.size.clients {
@@ -121,7 +125,7 @@ impl Cluster {
                 self.cause(fault, observer);
             }
             self.pass(20..700, observer);
-            // Otherwise the next fault comes on top of this one.
+            // One time in four, skip the repair, so that the next fault overlaps with this one.
             if self.sim.random().u8(..4) != 0 {
                 self.repair();
                 self.pass(0..500, observer);
@@ -166,7 +170,8 @@ impl Cluster {
                 }
             }
             Fault::ReplaceMember => {
-                // An addition, a promotion and a removal, unless the leader refuses one.
+                // A replacement takes three changes: add a learner, promote it, and remove a voter.
+                // It stays unfinished if the leader refuses one of them.
                 for _ in 0..3 {
                     let has_leader = |sim: &Sim| sim.leader().is_some();
                     self.run_until(Duration::from_millis(500), observer, has_leader);
@@ -177,7 +182,8 @@ impl Cluster {
         }
     }
 
-    /// Requests the next step of a replacement. `ids` has all nodes, in a random order.
+    /// Asks the leader for the next step in replacing a member: add the spare node as a learner,
+    /// promote it, or remove a voter. `ids` lists all nodes in a random order.
     fn change_members(&mut self, ids: &[NodeId]) {
         let Some(leader) = self.sim.leader().and_then(|id| self.sim.raft(id)) else {
             return;
@@ -194,7 +200,7 @@ impl Cluster {
         };
         let what = format!("leader {} is asked to {verb} {}", leader.0, id.0);
         self.sim.act(what);
-        // After a refusal, the next call requests the same step.
+        // A refusal is harmless, because the next call retries the same step.
         let _ = self.sim.change_members(leader, &change);
     }
 
@@ -214,7 +220,7 @@ impl Cluster {
         self.sim.start_all();
     }
 
-    /// Lets a random number of milliseconds pass.
+    /// Runs the simulation for a random number of milliseconds in the range `millis`.
     fn pass(&mut self, millis: Range<u64>, observer: Observer<'_>) {
         let time = Duration::from_millis(self.sim.random().u64(millis));
         self.run_until(time, observer, |_| false);
@@ -247,7 +253,7 @@ impl Cluster {
         summary
     }
 
-    /// The failure of this run with this message.
+    /// Builds the failure report for this run, with `message` and a diagram of the last events.
     pub(super) fn failure(&self, message: &str) -> Failure {
         let mistake = message.lines().next().unwrap_or_default();
         // The test harness gives the thread the name of the test.
@@ -264,7 +270,7 @@ impl Cluster {
     }
 }
 
-/// Whether all clients have their replies, and all members have applied the log of a leader.
+/// Whether all clients have their replies, and all members have applied the leader's whole log.
 fn has_recovered(sim: &Sim) -> bool {
     let is_followed = |leader: &Raft| {
         let last = leader.log().last().index;

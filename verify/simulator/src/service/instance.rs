@@ -11,29 +11,31 @@ type Invariant<M> = Box<dyn Fn(&M)>;
 type Comparison<M> = Box<dyn Fn(&M, &M) -> bool>;
 type Description = Box<dyn Fn(&[u8], &[u8]) -> String>;
 
-/// The code of the user.
+/// The user's callbacks for creating, checking and comparing state machines.
 pub(super) struct Service<M> {
     pub(super) new: Rc<dyn Fn() -> M>,
     pub(super) invariants: Vec<Invariant<M>>,
     pub(super) same_state: Option<Comparison<M>>,
-    /// The text for a command with its reply.
+    /// Formats a command and its reply for a failure report.
     pub(super) describe: Description,
 }
 
-/// How the bytes of two snapshots are compared.
+/// Whether the order of the bytes matters when two snapshots are compared.
 #[derive(Clone, Copy)]
 pub(super) enum Order {
     Matters,
-    /// For instances with different pasts. A hash map with a fixed hasher has an order that is
-    /// stable, but depends on its past.
+    /// Snapshots count as equal if one is a permutation of the other. Use this when only one of the
+    /// instances was restored: even with a fixed hasher, a hash map's iteration order depends on
+    /// its history of insertions and removals.
     IsIgnored,
 }
 
-/// How often each of two snapshots must reproduce itself. Two random encodings of one state pass
-/// with a probability below 4 to the power of minus this number.
+/// Two different snapshots prove that the states differ only if each comes back unchanged from this
+/// many round trips through `restore` and `snapshot`. For a state with a randomised encoding, the
+/// probability of a false alarm is below `4^-ROUND_TRIPS`.
 const ROUND_TRIPS: usize = 16;
 
-/// The maximum number of bytes of a command or reply that a failure shows.
+/// A failure report truncates each command and reply to this many bytes by default.
 const SHOWN: usize = 48;
 
 impl<M: StateMachine> Service<M> {
@@ -72,10 +74,12 @@ impl<M: StateMachine> Service<M> {
         })
     }
 
-    /// Fails if two instances that have applied the same entries certainly have different states.
+    /// Compares two instances that have applied the same entries. Fails only if their states
+    /// definitely differ.
     ///
-    /// Different snapshots do not prove that: one state may have many encodings. They count only if
-    /// each is the only encoding of its state, so that a restored instance writes it again.
+    /// Without `same_state`, this compares snapshots. Different bytes alone prove nothing, because
+    /// one state may have many encodings. So a difference counts only if both encodings are stable:
+    /// restoring each snapshot and taking a new one must reproduce it.
     pub(super) fn compare(
         &self,
         [a, b]: [&mut Instance<M>; 2],
@@ -114,13 +118,14 @@ fn are_permutations(a: &[u8], b: &[u8]) -> bool {
     surplus == [0; 256]
 }
 
-/// A state machine with its sessions, which runs the jobs of a node's apply thread.
+/// A user's state machine and its session table, outside any node. It is driven by the same jobs
+/// that a node's apply thread runs.
 pub(super) struct Instance<M> {
     applier: Applier<M>,
     outside: Outside,
     /// The index of the last applied entry.
     pub(super) applied: usize,
-    /// The snapshot of the present state, if one was taken.
+    /// A cached snapshot of the current state, if one was taken.
     snapshot: Option<Bytes>,
 }
 
@@ -172,7 +177,7 @@ impl<M: StateMachine> Instance<M> {
         }
     }
 
-    /// Restores the snapshot that ends at this index, with `restore`.
+    /// Restores a snapshot that ends at `index`, using `StateMachine::restore`.
     pub(super) fn restore(&mut self, index: usize, data: &Bytes) -> Result<(), String> {
         let snapshot = Snapshot {
             last: position(index),
@@ -184,7 +189,7 @@ impl<M: StateMachine> Instance<M> {
         self.restored(index, result)
     }
 
-    /// The same with `restore_from`.
+    /// Restores a snapshot that ends at `index`, using the streaming `StateMachine::restore_from`.
     pub(super) fn restore_from(&mut self, index: usize, mut data: &[u8]) -> Result<(), String> {
         let result = self.applier.restore_stored(position(index), &mut data);
         self.restored(index, result)

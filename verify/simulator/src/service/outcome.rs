@@ -56,7 +56,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The same text, because `unwrap` prints this form.
+/// Prints the same text as `Display`, so that `unwrap` shows a readable report.
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

@@ -13,7 +13,7 @@ fn test_of(variant: Variant) -> ServiceTest<Locks> {
     ServiceTest::new(move || Locks::new(variant), workload).duration(Duration::from_secs(2))
 }
 
-/// A lock is granted exactly if it is free.
+/// Adds a sequential model in which a lock is granted if and only if it is free.
 fn with_model(test: ServiceTest<Locks>) -> ServiceTest<Locks> {
     test.model(BTreeSet::new(), |held, command, reply| {
         match command[0] {
@@ -25,7 +25,8 @@ fn with_model(test: ServiceTest<Locks>) -> ServiceTest<Locks> {
     })
 }
 
-/// Runs one seed. Only the clock of the test advances before the last check.
+/// Runs one seed. Before the final replay, advances the fake clock `SECONDS` instead of waiting for
+/// the real clock.
 fn run(test: &ServiceTest<Locks>, seed: u64) -> Result<Summary, Failure> {
     let summaries = test.run_seeds(seed..=seed, |_| SECONDS.set(SECONDS.get() + 1));
     summaries.map(|mut all| all.remove(0))
@@ -48,7 +49,8 @@ fn hash_order_in_apply_is_named() {
 #[test]
 fn the_clock_in_apply_is_named() {
     assert_names(&test_of(Variant::RepliesWithTheClock), "on the clock");
-    // No reply shows the time, and it does not change during the run.
+    // This variant never puts the time in a reply, and its clock stands still during the run. So
+    // only the final replay in a later second can catch it.
     let seconds = test_of(Variant::StoresTheSecond);
     assert_names(&seconds, "`apply` depends on the clock");
 }

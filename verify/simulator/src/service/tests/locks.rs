@@ -1,4 +1,5 @@
-//! A service that hands out named locks, correct and with the usual mistakes.
+//! A lock service for testing `ServiceTest`. It has correct variants, and variants with common
+//! state machine bugs.
 
 #![allow(
     clippy::disallowed_types,
@@ -18,18 +19,19 @@ use bytes::Bytes;
 use crate::ServiceClient;
 
 thread_local! {
-    /// A clock with whole seconds, which a test advances.
+    /// A fake wall clock in whole seconds, which the tests advance manually.
     pub(super) static SECONDS: Cell<u8> = const { Cell::new(0) };
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Variant {
-    /// Its snapshots have the order of the hash map.
+    /// Correct, although its snapshots list the locks in the hash map's iteration order.
     Correct,
-    /// Its snapshots also have random bytes.
+    /// Like `Correct`, but each snapshot also contains a random byte.
     CorrectWithSalt,
     EvictsInHashOrder,
-    /// No reply shows it, and the end of the run hides it.
+    /// Stores a value that depends on hash order. No reply reveals the value, and later commands
+    /// overwrite it, so only a comparison of intermediate states finds the bug.
     NotesInHashOrder,
     RepliesWithTheClock,
     StoresTheSecond,
@@ -49,7 +51,7 @@ pub(super) struct State {
     pub(super) held: HashMap<u8, u8>,
     /// The latest token.
     token: u8,
-    /// No reply shows this count.
+    /// The number of evictions, which never appears in a reply.
     evictions: u8,
 }
 
@@ -63,7 +65,8 @@ pub(super) const ACQUIRE: u8 = b'+';
 pub(super) const RELEASE: u8 = b'-';
 pub(super) const EVICT: u8 = b'!';
 
-/// A client releases the lock that it has acquired, sometimes.
+/// Chooses a client's next command. A client that has just acquired a lock releases it half of the
+/// time. Otherwise it tries to acquire a random lock, or occasionally evicts one.
 pub(super) fn workload(client: &mut ServiceClient) -> Vec<u8> {
     match (client.history.last(), client.random.u8(..8)) {
         (Some((command, reply)), 0..4) if !reply.is_empty() => vec![RELEASE, command[1]],
