@@ -1,7 +1,8 @@
 //! A simulated disk, on which only fsynced data is sure to survive a crash.
 //!
-//! A disk can also pass all accesses on to [the real storage](super::real_disk). Its own contents
-//! then record what that storage has acknowledged, and must return after a crash.
+//! A disk can also forward all I/O to [the real storage](super::real_disk). The simulated contents
+//! then serve as a reference: they record what the real storage has acknowledged, and therefore
+//! what it must load after a crash.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -22,7 +23,7 @@ use biglock_spec::state_disk::StateDisk;
 
 use super::real_disk::RealDisk;
 
-/// The behaviour of a disk from now on.
+/// The latency and faults of a simulated disk. A test can change them during a run.
 #[derive(Clone, Debug)]
 pub struct DiskFaults {
     /// How long a write and its fsync take.
@@ -32,7 +33,7 @@ pub struct DiskFaults {
     pub instant: bool,
     /// No write completes before this time.
     pub stalled_until: Time,
-    /// Whether writes fail. The data of a failed write may be on the disk or not.
+    /// Whether writes fail. A failed write may or may not have reached the disk.
     pub fails: bool,
 }
 
@@ -52,10 +53,10 @@ impl Default for DiskFaults {
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     contents: Arc<Mutex<Contents>>,
-    /// The files with the data of snapshots, if it is not in the batches. Then the log is read from
-    /// the disk, too.
+    /// Simulated snapshot files. A disk with these files also lets the node read log entries back.
+    /// A simulated disk without them receives snapshot data as part of a `Batch`.
     files: Option<SnapshotFiles>,
-    /// The state of the state machine, if that is on the disk, too.
+    /// The state machine's persistent state, if the node runs an on-disk state machine.
     pub(super) state: Option<StateDisk>,
     real: Option<Arc<Mutex<RealDisk>>>,
 }
@@ -69,16 +70,17 @@ struct Contents {
     writes: u64,
     /// Whether a write has failed or data was damaged since the last repair.
     has_failed: bool,
-    /// Whether a write of the log has failed since the last start. No further one is accepted.
+    /// Whether a log write has failed since the node last started. If so, all further writes fail.
     is_closed: bool,
     /// The entries up to this index cannot be read.
     damaged: u64,
-    /// The length of the longest snapshot for which there is room. The log always has room, because
-    /// it takes that of unfinished snapshots. A disk without any is one that fails.
+    /// The size of the largest snapshot that fits, in bytes, or `None` for no limit. Log writes
+    /// always fit, because a storage reclaims the space of unfinished snapshots for them. To
+    /// simulate a disk without space even for the log, use `DiskFaults::fails`.
     room: Option<usize>,
-    /// Whether there was such a limit since the last start.
+    /// Whether `room` has been limited at any time since the node last started.
     was_full: bool,
-    /// Whether the threads for snapshots wait without end, while writes of the log succeed.
+    /// Whether the I/O of the snapshot and transfer threads hangs. Log writes are not affected.
     files_hang: bool,
 }
 
@@ -124,12 +126,13 @@ impl Disk {
         self.contents().stored = stored;
     }
 
-    /// Records a fault of the real storage's files, because of which the node may stop.
+    /// Records that a fault was injected into the real storage's files, so the node is allowed to
+    /// stop.
     pub(super) fn mark_failed(&self) {
         self.contents().has_failed = true;
     }
 
-    /// With the number of a data folder.
+    /// Gives the disk a data directory ID. The disk does not belong to a cluster yet.
     pub(super) fn with_identity(self, folder: StorageId) -> Disk {
         let registry = None;
         self.contents().stored.identity = Some(Identity { folder, registry });
@@ -147,11 +150,11 @@ impl Disk {
         }
     }
 
-    /// The result of a write now.
+    /// Returns an error if writes are currently set to fail, and records that failure.
     pub(super) fn works(&self) -> Result<(), StorageError> {
         let mut contents = self.contents();
         contents.has_failed |= contents.faults.fails;
-        // The real storage finds out for itself, in an fsync.
+        // With the real storage, the error comes from an fsync on the fake file system instead.
         if contents.faults.fails && !self.is_real() {
             Err(StorageError::new("the simulated disk fails"))
         } else {
@@ -159,8 +162,9 @@ impl Disk {
         }
     }
 
-    /// From now on exactly the entries and the snapshots up to these indexes cannot be read while
-    /// the node runs.
+    /// Simulates corruption: a running node can no longer read the log entries up to index
+    /// `entries`, or the snapshots up to index `snapshots`. Replaces any earlier damage, so zero
+    /// means none.
     pub(super) fn damage_up_to(&self, entries: u64, snapshots: u64) {
         self.contents().damaged = entries;
         self.contents().has_failed |= entries > 0 || snapshots > 0;
@@ -169,8 +173,9 @@ impl Disk {
             .for_each(|files| files.damage_up_to(snapshots));
     }
 
-    /// From now on a longer snapshot finds no room, also after a restart. `None` removes the limit.
-    /// For the real storage, `room` is the free space for all files, including the log.
+    /// Simulates a nearly full disk: snapshots larger than `room` bytes no longer fit, even after a
+    /// restart. `None` removes the limit. For the real storage, `room` is the free space for all
+    /// files, including the log.
     pub(super) fn limit(&self, room: Option<usize>) {
         self.real().iter().for_each(|real| real.folder.limit(room));
         self.files.iter().for_each(|files| files.limit(room));
@@ -179,7 +184,8 @@ impl Disk {
         contents.was_full |= room.is_some();
     }
 
-    /// Begins or ends a hang of the files, as if they were on a volume of their own.
+    /// Sets whether the I/O of the snapshot and transfer threads hangs. Log writes continue, as if
+    /// the log were on a separate volume.
     pub(super) fn let_files_hang(&self, hang: bool) {
         self.contents().files_hang = hang;
     }
@@ -188,17 +194,17 @@ impl Disk {
         self.contents().files_hang
     }
 
-    /// Whether the room for snapshots is limited.
+    /// Whether the disk space for snapshots is currently limited.
     pub(super) fn is_full(&self) -> bool {
         self.contents().room.is_some()
     }
 
-    /// Whether it was limited at any time since the last start.
+    /// Whether the disk space has been limited at any time since the node last started.
     pub(super) fn was_full(&self) -> bool {
         self.contents().was_full
     }
 
-    /// Fails if this batch has the data of a snapshot, and that does not fit.
+    /// Fails if the batch contains snapshot data that does not fit on the disk.
     pub(super) fn check_room(&self, batch: &Batch) -> Result<(), StorageError> {
         let length = batch
             .snapshot
@@ -207,16 +213,18 @@ impl Disk {
         check_room(self.contents().room, length)
     }
 
-    /// Ends failures and damage, while the node is down. The real storage's files stay as they are,
-    /// with any damage, and with any data that a failed fsync has left only in the page cache.
+    /// Clears the simulated write failures and corruption. Call this while the node is down.
+    ///
+    /// The real storage's files are not repaired: they keep any corruption, and data that a failed
+    /// fsync left only in the page cache is still not durable.
     pub(super) fn repair(&self) {
         self.damage_up_to(0, 0);
         self.change(|faults| faults.fails = false);
         self.contents().has_failed = false;
     }
 
-    /// Deletes the files that a storage deletes when it is opened. A partial snapshot may have lost
-    /// its end, which was not synced.
+    /// Simulates opening the storage when a node starts. Deletes the snapshot files that the log
+    /// does not refer to, and may truncate a partly received snapshot, whose tail was not fsynced.
     pub(super) fn reopen(&self, random: &mut Rng) {
         self.contents().is_closed = false;
         self.contents().was_full = self.is_full();
@@ -236,7 +244,8 @@ impl Disk {
         self.files.as_ref()
     }
 
-    /// Whether the data of snapshots is in simulated or real files, instead of in the batches.
+    /// Whether snapshot data is kept in files, simulated or real, instead of being part of a
+    /// `Batch`.
     pub(super) fn has_store(&self) -> bool {
         self.files.is_some() || self.is_real()
     }
@@ -249,8 +258,8 @@ impl Disk {
         }
     }
 
-    /// Reads a snapshot's file for a check, which simulated damage does not affect. Returns `None`
-    /// if the disk has no snapshot store.
+    /// Reads a snapshot's file for the simulator's own checks, bypassing any simulated corruption.
+    /// Returns `None` if the disk has no snapshot store.
     pub(super) fn snapshot_data(&self, last: Position) -> Option<Result<Bytes, StorageError>> {
         match self.files.as_ref().and_then(|files| files.data(last)) {
             Some(data) => Some(Ok(data)),
@@ -262,7 +271,7 @@ impl Disk {
         self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The current behaviour.
+    /// The disk's current latency and faults.
     pub fn faults(&self) -> DiskFaults {
         self.contents().faults.clone()
     }
@@ -272,7 +281,7 @@ impl Disk {
         self.faults()
     }
 
-    /// Changes the behaviour.
+    /// Changes the disk's latency or faults.
     pub fn change(&self, change: impl FnOnce(&mut DiskFaults)) {
         let mut contents = self.contents();
         let failed = contents.faults.fails;
@@ -308,7 +317,7 @@ impl Disk {
         self.contents().writes
     }
 
-    /// A batch becomes durable, always as a whole.
+    /// Makes a batch durable, atomically.
     pub(super) fn land(&self, batch: Batch) {
         let mut contents = self.contents();
         contents.check_fit(&batch);
@@ -339,7 +348,8 @@ pub(super) fn read_snapshot(
 }
 
 impl Contents {
-    /// Checks a batch as [`DiskStorage`](biglock::DiskStorage) does.
+    /// Checks that a batch neither moves the snapshot backwards nor leaves a gap in the log.
+    /// [`DiskStorage`](biglock::DiskStorage) makes the same checks.
     fn check_fit(&self, batch: &Batch) {
         let (before, mut last) = (self.stored.log.before().index, self.stored.log.last().index);
         if let Some(index) = batch.snapshot.as_ref().map(|snapshot| snapshot.last.index) {
@@ -357,8 +367,9 @@ impl Contents {
         }
     }
 
-    /// Keeps the entries that a reader may need. Like the real storage, this keeps whatever
-    /// `keep_from` asks for, even entries that do not match the snapshot.
+    /// Applies a batch to the entries that a `LogReader` can read. Like the real storage, this
+    /// keeps everything from `batch.keep_from` onwards, even entries that conflict with the
+    /// snapshot.
     fn keep_entries(&mut self, batch: &Batch) {
         if let Some(snapshot) = &batch.snapshot {
             let first = batch.keep_from.unwrap_or(snapshot.last.index + 1);

@@ -10,28 +10,34 @@ use biglock::{Entry, Message};
 
 use super::network::is_reply;
 
-/// The features of a machine. The default is that of the course's labs, which count messages and
-/// entries.
+/// The optional features of a simulated machine. Most are off by default, to suit the MIT 6.824 lab
+/// tests, which count messages and entries.
 #[derive(Clone, Debug)]
 pub(super) struct Features {
     pub(super) ordered_succession: bool,
     pub(super) process_checks: bool,
     pub(super) long_messages: Option<LongMessages>,
-    /// Whether waiting messages with entries share a section.
+    /// Whether consecutive queued AppendEntries that carry entries are handled in a single critical
+    /// section.
     pub(super) receives_together: bool,
-    /// Whether replies have an address. Those of earlier releases have none.
+    /// Whether replies keep their `Body::Addressed` wrapper with the cluster ID. False simulates an
+    /// earlier release, whose replies have no wrapper.
     pub(super) addresses_replies: bool,
-    /// The size of the log in memory, in bytes, if a disk with files can read the rest.
+    /// The maximum number of log bytes to keep in memory; older entries are read back from the
+    /// disk. Applies only if the disk has a snapshot store.
     pub(super) log_memory: Option<usize>,
-    /// If set, only the apply thread runs code of the user, and it makes pauses of this length.
+    /// If set, user code runs only on the apply thread, and a busy follower's apply thread pauses
+    /// for this long between jobs.
     pub(super) apply_pause: Option<Duration>,
-    /// How long an access to a file takes, unless that is as long as a job.
+    /// How long a file operation of the snapshot or transfer thread takes. `None` means as long as
+    /// a state machine job.
     pub(super) file_time: Option<Range<Duration>>,
-    /// Whether the transfer thread checks the files periodically.
+    /// Whether the transfer thread periodically checks that the storage's files still exist.
     pub(super) checks_files: bool,
-    /// How long a thread waits if it loses its processor.
+    /// How long a preempted thread stays descheduled. `None` disables preemption.
     pub(super) preemption: Option<Range<Duration>>,
-    /// Whether snapshots of one state differ in their bytes and length.
+    /// Whether to scramble snapshots, so that two snapshots of the same state differ in bytes and
+    /// length.
     pub(super) scrambles_snapshots: bool,
 }
 
@@ -54,7 +60,8 @@ impl Default for Features {
 }
 
 impl Features {
-    /// The message as it leaves the machine. Checks that the transport can carry it.
+    /// Prepares an outgoing message. Checks that its payload is within the transport's limit, and
+    /// unwraps a reply if `addresses_replies` is off.
     pub(super) fn transmit(&self, settings: &Settings, mut message: Message) -> Message {
         let limit = self
             .long_messages

@@ -47,16 +47,20 @@ pub(super) struct Machine {
     pub(super) disk: Disk,
     pub(super) features: Features,
     clock: Drifting,
-    /// How often it was started. Events of an earlier start are ignored.
+    /// The number of times the machine has started. Events scheduled before the latest start are
+    /// ignored.
     pub(super) boot: u64,
     pub(super) node: Option<RunningNode>,
-    /// The node that runs here with the folder of another cluster, while the own one is down.
+    /// A node with another cluster's data directory, which runs here while the regular node is
+    /// down.
     pub(super) foreign_node: Option<ForeignNode>,
-    /// The same with its storage from before a restore.
+    /// A node with storage from before the cluster was restored from a backup, which runs here
+    /// while the regular node is down.
     pub(super) former_member: Option<FormerMember>,
-    /// How long the state machine takes for a job. `None` means no time.
+    /// How long a state machine job takes. With `None`, entries are applied instantly.
     pub(super) apply_time: Option<Range<Duration>>,
-    /// Creates the state machine at each start, if that is not the key-value store.
+    /// Creates the user's state machine at each start. With `None`, the node runs the key-value
+    /// store.
     pub(super) service: Option<Rc<dyn Fn() -> Box<dyn StateMachine>>>,
 }
 
@@ -68,35 +72,36 @@ pub(super) struct RunningNode {
     seen: Seen,
     /// The calls whose results are checked.
     pub(super) callers: Callers,
-    /// The members that the transport knows, and the number of that change.
+    /// The membership that was last passed to the transport, with the sequence number of that
+    /// update.
     members: (u64, Members),
     preempted: Preempted,
     pause: Pause,
-    /// Whether a [`NodeEvent::StorageJobs`] is planned.
+    /// Whether a [`NodeEvent::StorageJobs`] is already scheduled.
     has_storage_jobs: bool,
 
     events: EventFinder,
     /// The ballot of the election thread's campaign.
     ballot: Option<Ballot>,
-    /// Messages that wait for the receiver thread while it waits for the disk.
+    /// Messages that have queued up while the receiver thread is blocked on the disk or preempted.
     pub(super) inbox: VecDeque<Message>,
     writing: Option<Writing>,
     job: Option<(Applier, Job)>,
-    /// What the threads for snapshots are doing.
+    /// The work in progress on the snapshot and transfer threads.
     pub(super) files: FileWork,
     /// The threads that were woken and have not run yet.
     pub(super) woken: Woken,
-    /// The earliest time for which an [`NodeEvent::Wake`] is planned.
+    /// The earliest time for which a [`NodeEvent::Wake`] is scheduled.
     armed: Time,
 }
 
-/// The current write.
+/// A storage write in progress.
 struct Writing {
-    /// The thread that waits for it.
+    /// The thread that is blocked until the write completes.
     thread: Thread,
     storage: Box<dyn Storage>,
     write: Write,
-    /// What that thread does afterwards.
+    /// A state machine job that the thread runs after the write.
     job: Option<(Applier, Job)>,
 }
 
@@ -110,7 +115,8 @@ pub(super) enum Thread {
     Apply,
     Snapshot,
     Transfer,
-    /// A caller's thread. There can be many, so none waits for another.
+    /// Any thread that calls the node's API. Each call has its own thread, so a blocked caller does
+    /// not delay other calls.
     Caller,
 }
 
@@ -124,13 +130,13 @@ pub(super) struct Woken {
     pub(super) transfer: bool,
 }
 
-/// The maximum delay until a thread that can run does so.
+/// The range of the scheduling delay before a runnable thread actually runs.
 pub(super) const LAG: Range<Duration> = Duration::ZERO..Duration::from_millis(2);
 
-/// A disk is slow if each write takes this long.
+/// For pairwise coverage, a disk counts as slow if every write takes at least this long.
 pub(super) const SLOW: Duration = Duration::from_millis(50);
 
-/// The maximum number of messages that wait for the receiver thread, like the buffer of a socket.
+/// The capacity of a node's inbox, in messages. Like a socket buffer, a full inbox drops messages.
 const INBOX: usize = 1024;
 
 impl Machine {
@@ -233,8 +239,8 @@ impl Machine {
         self.settle(context);
     }
 
-    /// The machine loses power. A write in progress is on the disk as a whole or not at all, and
-    /// was not reported.
+    /// Simulates a power failure. A write in progress reaches the disk either completely or not at
+    /// all, and the node never learns the result.
     pub(super) fn crash(&mut self, context: &mut Context) {
         if self.disk.is_real() {
             return self.crash_real_storage(context);
@@ -275,7 +281,8 @@ impl Machine {
         }
     }
 
-    /// Runs a critical section for a caller, one of those that end with `take_work`.
+    /// Runs `body` as a critical section on a caller's thread, and then does the resulting work,
+    /// such as sending messages. Returns `None` if the node is down or paused.
     pub(super) fn call<T>(
         &mut self,
         context: &mut Context,
@@ -293,7 +300,7 @@ impl Machine {
         Some(result)
     }
 
-    /// A message arrives.
+    /// Queues an incoming message, and lets the receiver thread handle it unless it is blocked.
     pub(super) fn receive(&mut self, context: &mut Context, message: Message) {
         let Some(node) = &mut self.node else {
             return;
@@ -308,7 +315,8 @@ impl Machine {
         self.settle(context);
     }
 
-    /// The receiver thread handles the messages until it must wait for the disk.
+    /// Runs the receiver thread until the inbox is empty, or the thread blocks on the disk or is
+    /// preempted.
     fn read_inbox(&mut self, context: &mut Context) {
         while !self.is_blocked(Thread::Receiver)
             && let Some(message) = self.node.as_mut().and_then(|l| l.inbox.pop_front())
@@ -331,7 +339,7 @@ impl Machine {
         }
     }
 
-    /// A timer has fired. It may be outdated.
+    /// Handles a timer event by running the threads that are due. Ignores a stale event.
     pub(super) fn wake(&mut self, context: &mut Context) {
         if let Some(node) = &mut self.node
             && node.armed <= context.now
@@ -341,7 +349,7 @@ impl Machine {
         }
     }
 
-    /// The write ends, unless the disk is stalled.
+    /// Completes the write in progress. If the disk is stalled, postpones it until the stall ends.
     pub(super) fn written(&mut self, context: &mut Context) {
         let stalled = self.disk.faults().stalled_until;
         if context.now < stalled {
@@ -358,7 +366,8 @@ impl Machine {
         self.continues(context, thread);
     }
 
-    /// A thread returns to its loop, and checks its condition again before it waits.
+    /// Returns `thread` to its loop after it was blocked or busy. The thread is marked as woken,
+    /// because a real thread rechecks its condition before it waits again.
     pub(super) fn continues(&mut self, context: &mut Context, thread: Thread) {
         self.read_inbox(context);
         if thread == Thread::Transfer {
@@ -395,13 +404,14 @@ impl Machine {
         self.report(context, thread, move |shared, now| {
             shared.finish_write(now, storage, write.id, result);
             let mut work = shared.take_work();
-            // While the state machine is in use, no section returns another job.
+            // At most one of the two is `Some`: while `job` holds the state machine, `take_work`
+            // cannot hand out another job.
             work.job = work.job.or(job);
             work
         });
     }
 
-    /// The state machine has finished its job.
+    /// Completes the apply thread's current job.
     pub(super) fn applied(&mut self, context: &mut Context) {
         if let Some((applier, job)) = self.node.as_mut().and_then(|node| node.job.take()) {
             self.finish_job(context, Thread::Apply, applier, job);
@@ -419,7 +429,7 @@ impl Machine {
         let done = self.run_job(context, &mut applier, job);
         if let ApplyResult::Applied { first, replies } = &done {
             context.checks.applied(self.id, *first, replies);
-            // Each check costs a copy of the state.
+            // Check only occasionally, because each check copies the whole state.
             if context.number.is_multiple_of(32) {
                 self.check_bookmarks(context);
             }
@@ -430,7 +440,8 @@ impl Machine {
         });
     }
 
-    /// Runs one critical section, with the steps of the monitor around it.
+    /// Runs `body` as one critical section. Like the real monitor, this then checks the node's
+    /// invariants and wakes the threads that the change affects.
     pub(super) fn section<T>(
         &mut self,
         context: &mut Context,
@@ -445,7 +456,7 @@ impl Machine {
         context
             .recording
             .section(context.now, &mut node.events, &node.shared);
-        // Includes the checks that a release build omits.
+        // Call `check_invariants` explicitly, because `check` omits it in a release build.
         let checked = node.shared.check(&before);
         if let Err(why) = checked.and_then(|()| node.shared.raft.check_invariants()) {
             panic!("{}: {why}", self.id);
@@ -475,8 +486,9 @@ impl Machine {
         result
     }
 
-    /// What a thread does after a critical section, as in
-    /// [`NodeThreads`](biglock::node::NodeThreads): it sends, reports results, and writes.
+    /// Does the work that a critical section has returned, as
+    /// [`NodeThreads`](biglock::node::NodeThreads) does after unlocking: sends messages, answers
+    /// callers and writes to the disk. The thread may be preempted first.
     pub(super) fn carry_out(&mut self, context: &mut Context, thread: Thread, work: Work) {
         self.proceed(context, thread, move |machine, context| {
             machine.carry_out_now(context, thread, work);
@@ -542,20 +554,20 @@ impl Machine {
         context.send(self.features.transmit(&self.settings, message), stored);
     }
 
-    /// The transport reports that the process of the leader has ended.
+    /// Delivers the failure detector's report that the leader's process is dead.
     pub(super) fn process_ended(&mut self, context: &mut Context, check: ProcessCheck) {
         let ended = self.call(context, |shared, now| shared.process_ended(now, check));
         context.reaches(Reached::LeaderProcessEnded, ended == Some(true));
     }
 
-    /// The time for a snapshot. It takes time even if the state machine applies entries
-    /// immediately.
+    /// How long a job on the apply thread takes. Even a state machine that applies entries
+    /// instantly gets a short duration here, because its snapshots still take time.
     pub(super) fn apply_time(&self) -> Range<Duration> {
         let short = Duration::from_micros(10)..Duration::from_micros(200);
         self.apply_time.clone().unwrap_or(short)
     }
 
-    /// Whether the thread waits for the disk or for a processor.
+    /// Whether the thread is waiting for a storage write or has been preempted.
     pub(super) fn is_blocked(&self, thread: Thread) -> bool {
         self.node.as_ref().is_some_and(|node| {
             let writes = node
@@ -573,8 +585,8 @@ impl Machine {
 }
 
 impl RunningNode {
-    /// Whether the election thread has something to do: the conditions of
-    /// `NodeThreads::election_turn`.
+    /// Whether the election thread has work to do: its election timeout has expired, or its
+    /// campaign is decided. Mirrors the conditions in `NodeThreads::election_turn`.
     fn has_an_election_turn(&self, now: Time) -> bool {
         let raft = &self.shared.raft;
         self.shared.stopped().is_none()

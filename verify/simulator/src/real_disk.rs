@@ -1,8 +1,9 @@
 //! The real [`DiskStorage`] on an in-memory file system that loses what was not fsynced.
 //!
-//! Each call of the storage runs as a whole within one event, so races between its threads are left
-//! to the loom models. A crash can still hit any file operation: the calls in progress run to their
-//! end, and the directory then goes back to one of the states that it had in between.
+//! Each storage call runs to completion within one event, so races between the storage's threads
+//! are left to the loom models. A crash can still hit any file operation: the simulator finishes
+//! the calls in progress while recording the directory's intermediate states, and then rolls the
+//! directory back to one of those states.
 
 mod damage;
 mod salvage;
@@ -22,7 +23,8 @@ use biglock::{
 use biglock_doubles::disk::{FakeDisk, State};
 use fastrand::Rng;
 
-/// An access during which a node can be made to crash. Most are too brief to be hit by chance.
+/// A kind of disk operation during which a test can make a node crash. Most of these operations are
+/// too brief for a randomly timed crash to hit them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CrashPoint {
     AnyWrite,
@@ -46,11 +48,12 @@ pub(super) struct RealDisk {
     storage: Option<DiskStorage>,
     /// How long the storage's background jobs wait before they run.
     pub(super) job_delay: Range<Duration>,
-    /// The node crashes at its next access of this kind.
+    /// If set, the node will crash during one of its next operations of this kind.
     pub(super) crash_point: Option<CrashPoint>,
-    /// Whether a file was ever damaged and left for the node to replace.
+    /// Whether the test has ever corrupted a file here and left the repair to the node.
     pub(super) has_had_damage: bool,
-    /// What the storage holds if the latest write took effect, even one that was not acknowledged.
+    /// The contents that the storage would have if its latest write took effect, whether or not
+    /// that write was acknowledged.
     attempted: Stored,
     /// Whether the power has failed since the last successful start.
     has_lost_power: bool,
@@ -60,8 +63,8 @@ pub(super) struct RealDisk {
 }
 
 impl RealDisk {
-    /// An empty directory. Its size thresholds are so small that a short run rotates, preallocates
-    /// and deletes files.
+    /// Creates an empty data directory. The storage gets random size thresholds that are small
+    /// enough for a short run to rotate, preallocate and delete files.
     pub(super) fn new(mut random: Rng) -> RealDisk {
         let mut choose = |values: [u64; 3]| values[random.usize(..values.len())];
         let mut sizes = Sizes::default();
@@ -109,8 +112,8 @@ impl RealDisk {
         load_storage(&outside(), settings, storage, store.as_deref())
     }
 
-    /// Checks that a start has `loaded` everything that was `acknowledged`, and either all or
-    /// nothing of an interrupted write.
+    /// Checks the data that was `loaded` at startup. It must contain everything that the storage
+    /// had `acknowledged`, and either all or nothing of an interrupted write.
     pub(super) fn check_loaded(&mut self, id: NodeId, acknowledged: &Stored, loaded: &Stored) {
         assert!(
             self.is_intact(acknowledged, loaded),
@@ -128,7 +131,8 @@ impl RealDisk {
                 before.folder == now.folder && old <= new,
                 "the storage of {id} loses its identity: it loads {now:?}, not {before:?}"
             );
-            // A start may also take a newer registry from the snapshot.
+            // A registry that is newer than the acknowledged one must come either from the
+            // snapshot, or from an interrupted write whose log record also survived.
             assert!(
                 new <= old.max(loaded.log.before().index) || has_same_log(loaded, &self.attempted),
                 "the storage of {id} has the registry of a write without its record"
@@ -165,14 +169,15 @@ impl RealDisk {
         }
     }
 
-    /// Lets all fsyncs fail after the next few, or lets them work again.
+    /// If `fail` is true, up to five more fsyncs succeed and all later ones fail. If it is false,
+    /// fsyncs work again.
     pub(super) fn let_fsyncs_fail(&mut self, fail: bool) {
         self.folder
             .fail_after(fail.then(|| self.random.usize(..8).saturating_sub(2)));
     }
 
-    /// Ends the process in one of these `states`. With `loses_power`, a random part of what was not
-    /// fsynced is lost too.
+    /// Simulates a crash that leaves the directory in one of `states`, chosen at random. With
+    /// `loses_power`, a random part of the data that was not fsynced is lost too.
     pub(super) fn crash(&mut self, mut states: Vec<State>, loses_power: bool) {
         let mut state = states.swap_remove(self.random.usize(..states.len()));
         if loses_power {

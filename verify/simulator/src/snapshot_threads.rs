@@ -19,19 +19,19 @@ use super::machine::{Machine, Thread};
 use super::pairs::Ingredient;
 use super::{Context, Event, NodeEvent, between};
 
-/// The time between two checks of the files, as in a real node.
+/// How often the transfer thread checks that the storage's files still exist, as in a real node.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the threads for snapshots are doing.
+/// The work in progress on the snapshot and transfer threads.
 #[derive(Default)]
 pub(super) struct FileWork {
     /// The frozen state that the snapshot thread writes.
     saving: Option<Box<FrozenSnapshot>>,
-    /// What the transfer thread does, in this order. The first one takes time.
+    /// The transfer thread's queue of operations. The one at the front is in progress.
     transfers: VecDeque<Transfer>,
-    /// The snapshots that the transfer thread has opened. It can read them after their deletion.
+    /// The snapshot files that the transfer thread has open. They stay readable even if deleted.
     open: BTreeMap<Position, OpenSnapshots>,
-    /// When the transfer thread last began a check of the files.
+    /// When the transfer thread last started its periodic check that the files still exist.
     checked: Time,
     /// The index that was last passed to `discard_partial`.
     covered: Option<u64>,
@@ -60,7 +60,8 @@ impl FileWork {
         }
     }
 
-    /// Checks the promise of [`SnapshotStore`] that calls for one snapshot never overlap.
+    /// Checks that the node never saves and receives a snapshot of the same position concurrently.
+    /// A [`SnapshotStore`] may rely on this guarantee.
     fn check_no_overlap(&self, id: NodeId) {
         let saved = self.saving.as_ref().map(|frozen| frozen.head.last);
         let overlaps = |next: &Transfer| match next {
@@ -78,12 +79,14 @@ enum Transfer {
     Send(OutgoingChunk),
     Read(EntriesToRead),
     Store(IncomingChunk),
-    /// Holds the index up to which a partly received snapshot is discarded first.
+    /// The periodic check that the files still exist. Holds the index of the node's durable
+    /// snapshot; a partly received snapshot that ends at or before this index is discarded first.
     Check(Option<u64>),
 }
 
 impl Machine {
-    /// The rules of the node, with the content of its disk.
+    /// Creates the node's `Raft` state from the `stored` data, with this machine's features
+    /// enabled.
     pub(super) fn load(
         &self,
         at: StepContext,
@@ -112,7 +115,7 @@ impl Machine {
         raft
     }
 
-    /// Runs a job of the apply thread. A snapshot in a file is read for it.
+    /// Runs a state machine job. For `Job::RestoreStored`, reads the snapshot from its file.
     pub(super) fn run_job(
         &self,
         context: &Context,
@@ -146,7 +149,8 @@ impl Machine {
         true
     }
 
-    /// The snapshot thread has written the state.
+    /// Completes the snapshot thread's work: writes the frozen state, and reports the result to the
+    /// node.
     pub(super) fn saved(&mut self, context: &mut Context) {
         if self.disk.files_hang() {
             return self.hang(context, NodeEvent::Saved);
@@ -175,7 +179,8 @@ impl Machine {
         self.continues(context, Thread::Snapshot);
     }
 
-    /// When the transfer thread checks the files next, if it waits for that.
+    /// When the transfer thread's next periodic file check is due. Returns `None` if these checks
+    /// are disabled, the thread is busy, or the node has stopped.
     pub(super) fn file_check_due(&self) -> Option<Time> {
         let node = self.node.as_ref()?;
         let checks = self.features.checks_files && self.disk.has_store();
@@ -219,7 +224,7 @@ impl Machine {
         true
     }
 
-    /// The transfer thread has read or written the next chunk.
+    /// Completes the operation at the front of the transfer thread's queue.
     pub(super) fn transferred(&mut self, context: &mut Context) {
         if self.disk.files_hang() {
             return self.hang(context, NodeEvent::Transferred);
@@ -242,7 +247,7 @@ impl Machine {
                     .is_some_and(|files| files.is_damaged(last));
                 context.note(Ingredient::DamagedData, is_damaged);
                 if is_damaged {
-                    // Damage hits open files, too.
+                    // Corruption must also affect a file that is already open, so force a reopen.
                     node.files.open.remove(&last);
                 }
                 let open = node.files.open.entry(last).or_default();
@@ -272,7 +277,7 @@ impl Machine {
                 context.reaches(Reached::SnapshotInPieces, so_far.received > 0);
                 if written.is_err() {
                     context.reaches(Reached::NoRoomToReceive, !self.disk.has_failed());
-                    // The next chunks would follow a gap.
+                    // Drop the queued chunks, because writing them would leave a gap in the file.
                     let node = self.node.as_mut().expect("a node that runs");
                     node.files
                         .transfers
@@ -293,7 +298,8 @@ impl Machine {
                     node.files.covered = covered;
                     store.discard_partial(index);
                 }
-                // For simulated files, the test itself reports a loss.
+                // Check only real files. A test that simulates the loss of files reports that loss
+                // to the node itself.
                 if self.disk.is_real() {
                     enforce(store.check_files());
                 }
@@ -306,7 +312,8 @@ impl Machine {
         self.continues(context, Thread::Transfer);
     }
 
-    /// The transfer thread continues, unless it waits for the disk.
+    /// Starts the transfer thread's next queued operation, or lets the thread look for new work if
+    /// its queue is empty. Does nothing while the thread is blocked.
     pub(super) fn go_on_with_files(&mut self, context: &mut Context) {
         if self.is_blocked(Thread::Transfer) {
             return;
@@ -321,7 +328,8 @@ impl Machine {
         }
     }
 
-    /// The name of a thread for snapshots that sleeps although it has something to do.
+    /// Detects a lost wake-up: returns the name of the snapshot or transfer thread if that thread
+    /// is asleep although it has work to do.
     pub(super) fn sleeping_file_thread(&self) -> Option<&'static str> {
         let node = self.node.as_ref()?;
         let idle = |thread| !self.is_blocked(thread);
@@ -343,14 +351,15 @@ impl Machine {
         context.at(ends, Event::Node(self.id, self.boot, event));
     }
 
-    /// The access ends only if the test moves its event.
+    /// Makes a file operation hang by scheduling its completion `event` at `Time::NEVER`. A test
+    /// can end the hang with `Sim::hasten`.
     fn hang(&self, context: &mut Context, event: NodeEvent) {
         context.reaches(Reached::HungFiles, true);
         context.at(Time::NEVER, Event::Node(self.id, self.boot, event));
     }
 
-    /// Checks that a write to the snapshot at `last` has not replaced the file of the node's
-    /// current snapshot by one with another length.
+    /// Call this after writing to the snapshot file at `last`. If that is the node's current
+    /// snapshot, checks that the file still has the length that the node has on record.
     fn check_snapshot_length(&self, last: Position) {
         if let Some(raft) = self.node.as_ref().map(|node| &node.shared.raft)
             && raft.snapshot().is_some_and(|current| current.last == last)

@@ -22,7 +22,7 @@ pub(super) struct SimulatedStore {
     pub(super) store: KvStore,
     /// Whether applying a command takes no time.
     pub(super) instant: bool,
-    /// Draws the key of each snapshot. Without it, snapshots are not scrambled.
+    /// Generates a random XOR key for each snapshot. With `None`, snapshots are not scrambled.
     pub(super) keys: Option<Rng>,
 }
 
@@ -94,10 +94,11 @@ fn unscramble(bytes: &[u8]) -> Option<Vec<u8>> {
     Some(state.iter().map(|byte| byte ^ key).collect())
 }
 
-/// The snapshot as a plain [`KvStore`] would have taken it, for comparisons.
+/// Undoes any scrambling, so that the snapshot can be compared with one from a plain [`KvStore`].
 pub(super) fn unscrambled(snapshot: &Snapshot) -> Snapshot {
     let plain = || {
-        // The state follows the session table, whose length ends the eight-byte header.
+        // The layout is an eight-byte header, the session table, and then the state. The header's
+        // last four bytes hold the length of the session table.
         let &[.., a, b, c, d] = snapshot.data.first_chunk::<8>()?;
         let start = 8 + u32::from_be_bytes([a, b, c, d]) as usize;
         let (sessions, state) = snapshot.data.split_at_checked(start)?;

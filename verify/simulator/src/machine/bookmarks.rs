@@ -11,8 +11,9 @@ use crate::store::SimulatedStore;
 use crate::{Context, Disk};
 
 impl Machine {
-    /// Starts a copy of the node from its disk, and compares a snapshot of that copy with the
-    /// committed entries. So the check covers the state, the sessions and the registry.
+    /// Starts a temporary node from this machine's disk, makes it take a snapshot, and compares the
+    /// snapshot with a replay of the committed entries. Using a snapshot checks the sessions and
+    /// the registry as well as the application state.
     pub(super) fn check_bookmarks(&self, context: &mut Context) {
         let Some(state) = self.disk.state.as_ref().filter(|_| self.service.is_none()) else {
             return;

@@ -12,8 +12,8 @@ use crate::{Context, between};
 #[derive(Default)]
 pub(super) struct Pause {
     end: Time,
-    /// When the sleeping threads notice their timers. Calls, messages and the end of a write can
-    /// all come earlier.
+    /// When the sleeping threads notice their expired timers, shortly after `end`. Calls, messages
+    /// and write completions can be handled before then.
     pub(super) timers_fire: Time,
 }
 
@@ -32,7 +32,8 @@ impl Machine {
         self.node.as_ref().is_some_and(|node| now < node.pause.end)
     }
 
-    /// If the process is paused, returns the time at which it handles an event that is due now.
+    /// If the process is paused, returns a time shortly after the pause, to which the current event
+    /// must be postponed.
     pub(crate) fn postpone_event(&self, context: &mut Context) -> Option<Time> {
         let end = self.node.as_ref()?.pause.end;
         (context.now < end).then(|| end + between(&mut context.random, &LAG))

@@ -12,7 +12,8 @@ use crate::{Context, Event, NodeEvent, between};
 
 type Step = Box<dyn FnOnce(&mut Machine, &mut Context)>;
 
-/// The threads that wait for a processor, each with its next step.
+/// The preempted threads, each with the step that it runs when it resumes. The key is the number in
+/// the thread's `NodeEvent::Resumed`.
 #[derive(Default)]
 pub(super) struct Preempted(BTreeMap<u64, (Thread, Step)>);
 
@@ -27,7 +28,8 @@ impl Preempted {
 }
 
 impl Machine {
-    /// Runs the next step of a thread, now or after other events.
+    /// Runs a thread's next step. If preemption is enabled, one step in eight is delayed so that
+    /// other events can happen first.
     pub(super) fn proceed(
         &mut self,
         context: &mut Context,
@@ -51,7 +53,9 @@ impl Machine {
         node.preempted.0.insert(number, (thread, Box::new(step)));
     }
 
-    /// Runs the section that reports the result of a piece of work, and the work that follows.
+    /// Runs `body` as the critical section in which a thread reports work that it did outside the
+    /// lock, and then does the new work that `body` returns. The thread may be preempted before
+    /// either step.
     pub(crate) fn report(
         &mut self,
         context: &mut Context,
@@ -64,7 +68,7 @@ impl Machine {
         });
     }
 
-    /// A thread gets a processor again.
+    /// Resumes the preempted thread with this number.
     pub(crate) fn resumed(&mut self, context: &mut Context, number: u64) {
         let node = self.node.as_mut();
         if let Some((thread, step)) = node.and_then(|node| node.preempted.0.remove(&number)) {
@@ -73,7 +77,7 @@ impl Machine {
         }
     }
 
-    /// Lets the threads of a stopped node finish their steps.
+    /// Runs the remaining steps of all preempted threads, after the node has stopped.
     pub(super) fn resume_all(&mut self, context: &mut Context) {
         while let Some(node) = &mut self.node
             && let Some((_, (_, step))) = node.preempted.0.pop_first()

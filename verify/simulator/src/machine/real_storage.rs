@@ -10,11 +10,12 @@ use crate::goals::Reached;
 use crate::real_disk::{CrashPoint, RealDisk};
 use crate::{Context, Event, NodeEvent, between};
 
-/// How many times in a row a start can be interrupted.
+/// The maximum number of crashes injected while one start is opening the storage.
 const MAX_INTERRUPTIONS: usize = 3;
 
 impl Machine {
-    /// Opens the storage, often after some interrupted attempts, and checks what it loads.
+    /// Opens the storage and checks what it loads. Before that, it randomly makes a few attempts to
+    /// open the storage that crash partway through.
     pub(super) fn open_real_storage(&self, context: &mut Context) {
         let Some(mut real) = self.disk.real() else {
             return;
@@ -31,7 +32,8 @@ impl Machine {
                 .as_ref()
                 .is_err_and(|why| why.to_string().contains(&no_room))
         {
-            // The manual tells the operator to free space, and to start the node again.
+            // A start may fail on a full disk. Do what the manual tells the operator to do: free
+            // some space and start again.
             drop(real);
             self.disk.limit(None);
             return self.open_real_storage(context);
@@ -55,8 +57,9 @@ impl Machine {
         context.reaches(Reached::InterruptedOpening, true);
     }
 
-    /// Kills the process or cuts the power, at any file operation of the work in progress. The
-    /// power can also fail while the node is down.
+    /// Simulates either a process kill or a power failure, at a random file operation of the I/O in
+    /// progress. This also works while the node is down, when a power failure can still lose data
+    /// that was not fsynced.
     pub(super) fn crash_real_storage(&mut self, context: &mut Context) {
         let Some(mut real) = self.disk.real() else {
             return;
@@ -83,7 +86,8 @@ impl Machine {
         real.crash(states, context.random.bool());
     }
 
-    /// Whether the node must crash instead of finishing the access that ends with `event`.
+    /// Whether the I/O that `event` would complete triggers the disk's `crash_point`. If so, the
+    /// crash point is cleared, and the caller must crash the node instead of handling the event.
     pub(crate) fn is_at_crash_point(&self, context: &mut Context, event: &NodeEvent) -> bool {
         let (Some(mut real), Some(node)) = (self.disk.real(), &self.node) else {
             return false;
@@ -126,13 +130,15 @@ impl Machine {
                 Reached::CrashInJobs,
             ),
         };
-        // Skip some accesses, so that the later chunks of a snapshot are hit too.
+        // Let half of the matching operations pass, so that the crash does not always hit the first
+        // chunk of a snapshot.
         let crashes = is_due && (point == CrashPoint::Truncation || context.random.bool());
         context.reaches(goal, crashes);
         real.crash_point.take_if(|_| crashes).is_some()
     }
 
-    /// Lets the background thread run some time after a write.
+    /// Schedules the storage's background jobs after a random delay, unless they are already
+    /// scheduled.
     pub(super) fn plan_storage_jobs(&mut self, context: &mut Context) {
         if let (Some(real), Some(node)) = (self.disk.real(), &mut self.node)
             && !std::mem::replace(&mut node.has_storage_jobs, true)

@@ -12,14 +12,15 @@ use super::{LAG, Machine, Thread, Woken};
 use crate::{Context, Event, NodeEvent, between};
 
 impl Machine {
-    /// Runs every thread that was woken or whose time has come, until all of them wait. Then sets
-    /// the timer.
+    /// Runs every thread that has been woken or whose deadline has passed, until all threads are
+    /// waiting again. Then sets the timer for the next deadline.
     pub(crate) fn settle(&mut self, context: &mut Context) {
         let timers_fire = self.node.as_ref().map(|node| node.pause.timers_fire);
         if let Some(later) = timers_fire.filter(|&at| context.now < at) {
             return self.arm_for(context, later);
         }
-        // Sometimes the threads have to wait for a processor, and other events happen first.
+        // Occasionally simulate a scheduling delay, so that other events happen before the threads
+        // run.
         if context.random.u8(..16) == 0 {
             let later = context.now + between(&mut context.random, &LAG);
             return self.arm_for(context, later);
@@ -72,7 +73,7 @@ impl Machine {
         true
     }
 
-    /// The election thread begins a campaign, whatever its deadline is.
+    /// Makes the election thread start a campaign now, without waiting for its election timeout.
     pub(crate) fn campaign_early(&mut self, context: &mut Context) {
         let may_campaign =
             |node: &NodeState| node.stopped().is_none() && node.raft.election_deadline().is_some();
@@ -87,13 +88,13 @@ impl Machine {
         }
     }
 
-    /// The clock jumps ahead, and the threads whose time has come run.
+    /// Moves the node's clock forward by `time`, and runs the threads whose deadlines have passed.
     pub(crate) fn jump_clock(&mut self, context: &mut Context, time: Duration) {
         self.clock.jump(time);
         self.settle(context);
     }
 
-    /// Counts the votes of this ballot, or else begins a campaign.
+    /// Counts the votes for `ballot`, or starts a new campaign if `ballot` is `None`.
     fn run_election(&mut self, context: &mut Context, ballot: Option<Ballot>) {
         let (ballot, work) = self.section(context, |shared, now| {
             let ballot = match ballot {
@@ -178,7 +179,7 @@ impl Machine {
             let ends = context.now + between(&mut context.random, &time);
             context.at(ends, Event::Node(self.id, self.boot, NodeEvent::Applied));
         } else {
-            // The loop continues immediately.
+            // There is no job to wait for, so the thread rechecks its condition immediately.
             node.woken.apply = true;
         }
         node.job = job;
@@ -217,7 +218,8 @@ impl Machine {
         );
     }
 
-    /// Checks that nothing is left undone if all threads wait.
+    /// If all threads are idle, checks that no work is left undone, such as unanswered calls or
+    /// unwritten or unapplied entries.
     fn check_idle(&mut self, now: Time) {
         let Some(node) = &mut self.node else {
             return;

@@ -5,7 +5,8 @@ use biglock_doubles::disk::Folder;
 
 use super::RealDisk;
 
-/// A file's number on the fake disk, which survives a rename, and an offset in that file.
+/// The location of a byte, as `(file number, offset)`. Like an inode number, the file number
+/// survives a rename.
 type Place = (usize, usize);
 
 impl RealDisk {
@@ -23,7 +24,7 @@ impl RealDisk {
             .expect("there is a segment")
     }
 
-    /// A place in one of the latest records.
+    /// Picks a random byte among the last 100 bytes of the log.
     pub(crate) fn end_of_log(&mut self) -> Place {
         let name = self.last_segment();
         let offset = self
@@ -32,7 +33,7 @@ impl RealDisk {
         (self.folder.file(&name).expect("it was listed"), offset)
     }
 
-    /// Any place in the snapshot that ends at `last`, if there is one.
+    /// Picks a random byte in the snapshot that ends at `last`. Returns `None` if it has no file.
     pub(crate) fn place_in_snapshot(&mut self, last: Position) -> Option<Place> {
         let index = |name: &str| {
             name.strip_prefix("snapshot-")?

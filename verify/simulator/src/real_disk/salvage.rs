@@ -1,5 +1,6 @@
-//! Salvages and recovers copies of a node's directory, with the library code that `biglock recover`
-//! uses. If the node is running, a copy has what a kill would leave behind.
+//! Salvages and recovers copies of a node's data directory, with the library code that
+//! `biglock recover` uses. A copy taken from a running node contains what killing the process would
+//! leave behind.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,8 +21,9 @@ pub(crate) struct SalvagedCopy {
 }
 
 impl RealDisk {
-    /// Salvages a copy, after damaging one of its files if `with_damage` is set. Checks the result
-    /// against what the storage has `acknowledged`. Returns `None` if salvaging refuses.
+    /// Copies the data directory, damages one file of the copy if `with_damage` is set, and
+    /// salvages the copy. Checks the result against the data that the storage has `acknowledged`.
+    /// Returns `None` if salvage legitimately refuses the damaged copy.
     pub(crate) fn salvage_copy(
         &mut self,
         id: NodeId,
@@ -62,12 +64,14 @@ impl RealDisk {
             .index
             .min(self.attempted.log.last().index);
         let is_true = match &report {
-            // After a power failure, damage at the end of the log looks like a torn write.
+            // Salvage reported no damage, so nothing may be missing. The exception is damage to the
+            // last segment after a power failure, which salvage cannot tell from a torn write.
             None => {
                 self.is_intact(acknowledged, &stored) || (is_end_damaged && self.has_lost_power)
             }
             Some(_) if !with_damage => self.has_had_damage && is_whole,
-            // Intact records show where the log has ended.
+            // The report must not understate the loss. Unless the last segment is damaged, its
+            // records tell salvage where the log really ended.
             Some(report) => {
                 report.kept == stored.log.last().index
                     && (is_end_damaged || end <= report.known)
@@ -112,7 +116,7 @@ impl RealDisk {
         Ok(stored)
     }
 
-    /// Whether this log is a prefix of one that the node has held.
+    /// Whether the log in `stored` is a prefix of a log that the node held at some time.
     fn has_held(&self, stored: &Stored) -> bool {
         stored.log.iter().all(|(index, entry)| {
             let (term, previous) = (
@@ -125,7 +129,8 @@ impl RealDisk {
 }
 
 impl SalvagedCopy {
-    /// Makes node `id` the only member of a new cluster. Returns its directory and the contents.
+    /// Makes node `id` the only member of a new cluster. Returns the recovered data directory and
+    /// its contents.
     pub(crate) fn recover(
         self,
         id: NodeId,
