@@ -7,7 +7,8 @@ use biglock::NodeId;
 
 use super::{LinkFaults, Network, Sim};
 
-/// The state of the network that was recorded last.
+/// The network's faults as last recorded. Comparing them with the network shows what the test has
+/// changed since then.
 #[derive(Debug)]
 pub(super) struct Known {
     cut: BTreeSet<(NodeId, NodeId)>,
@@ -26,15 +27,16 @@ impl Known {
 }
 
 impl Sim {
-    /// Records an action of the test. The diagram of a failure has the last ones, beside the events
-    /// of the servers.
+    /// Records an action of the test. If the test fails, its diagram shows the most recent actions
+    /// along with the servers' events.
     pub fn act(&mut self, what: String) {
-        // What the test did to the network came first.
+        // Any network changes that are not recorded yet happened before this action.
         self.record_network();
         self.context.recording.act(self.context.now, what);
     }
 
-    /// Records an action that changed the links between the servers, in words of the test.
+    /// Records that the test has cut or repaired links. The diagram shows `what` instead of a
+    /// generated description of the links.
     pub fn act_on_network(&mut self, what: String) {
         self.known.cut.clone_from(&self.context.network.cut);
         self.act(what);
@@ -48,13 +50,13 @@ impl Sim {
         }
     }
 
-    /// A server with its role: "leader 2".
+    /// Names a server for the diagram: "leader 2" if it is a leader, otherwise "server 2".
     pub fn title(&self, id: NodeId) -> String {
         let role = if self.leads(id) { "leader" } else { "server" };
         format!("{role} {}", id.0)
     }
 
-    /// Records how the test has changed the network, if it did.
+    /// Records any changes that the test has made to the network since the last call.
     pub(super) fn record_network(&mut self) {
         let (network, now) = (&self.context.network, self.context.now);
         let mut changes = Vec::new();
@@ -93,7 +95,7 @@ fn weather(weather: &LinkFaults) -> &'static str {
     }
 }
 
-/// How many links are listed.
+/// The maximum number of cut links that a description lists individually.
 const LISTED: usize = 6;
 
 /// Describes which servers can reach each other.
@@ -119,7 +121,8 @@ fn list(ids: &[NodeId]) -> String {
     ids.join(", ")
 }
 
-/// The groups of servers that can reach each other, if no server reaches one of another group.
+/// If the cut links form a clean partition, returns its groups: each group is fully connected, and
+/// all links between groups are cut. Otherwise returns `None`.
 fn groups(ids: &[NodeId], cut: &BTreeSet<(NodeId, NodeId)>) -> Option<Vec<Vec<NodeId>>> {
     let mut groups: Vec<Vec<NodeId>> = Vec::new();
     for &id in ids {
@@ -162,7 +165,7 @@ mod tests {
             (4, 3),
         ];
         assert_eq!(text(&both), "partition: 1, 3 | 2, 4");
-        // One direction is open.
+        // The link from 1 to 2 now works, so this is not a clean partition.
         assert_eq!(
             text(&both[1..]),
             "links cut: 1 to 4, 2 to 1, 2 to 3, 3 to 2, 3 to 4, 4 to 1 and 1 more"

@@ -4,7 +4,9 @@
 use biglock::raft::{AppendResult, Body, MAX_MEMBERS, Raft, StateVersion, StepContext};
 use biglock::{Entry, Members, Message, NodeId, Payload, Time};
 
-/// An altered message that passes the checks of unproven senders must not stop its receiver.
+/// Mutates the numeric fields of `message` one at a time, in a way that `choice` selects. Each
+/// mutated message must either be rejected by `Raft::contradiction`, which validates messages from
+/// unauthenticated senders, or leave the receiver's invariants intact.
 pub(super) fn check(receiver: &Raft, at: StepContext, message: &Message, choice: u64) {
     let edits: [fn(u64) -> u64; 5] = [
         |value| value.saturating_add(1),
@@ -37,7 +39,8 @@ pub(super) fn check(receiver: &Raft, at: StepContext, message: &Message, choice:
     check_impossible(receiver, message);
 }
 
-/// Visits the numbers of a message, and of its first and last entry.
+/// Calls `visit` on the numeric fields of a message. Of its entries, only the terms of the first
+/// and the last are visited.
 fn visit_numbers(message: &mut Message, visit: &mut dyn FnMut(&mut u64)) {
     visit(&mut message.from.0);
     visit(&mut message.term.0);
@@ -81,7 +84,8 @@ fn visit_numbers(message: &mut Message, visit: &mut dyn FnMut(&mut u64)) {
     numbers.into_iter().for_each(visit);
 }
 
-/// Contents that would stop a node later are dropped, and those at the limits are not.
+/// Checks that `Raft::contradiction` rejects contents that would stop the node later, such as too
+/// many members or an unknown state version, but accepts values that are exactly at the limit.
 fn check_impossible(receiver: &Raft, message: &Message) {
     if message.term < receiver.term() || receiver.contradiction(message).is_some() {
         return;
@@ -116,7 +120,8 @@ fn check_impossible(receiver: &Raft, message: &Message) {
         }
         verdicts.push((receiver.contradiction(&altered), is_possible));
     }
-    // A message with a wrong address has no effect, so its content is not checked.
+    // A message meant for another cluster or data directory has no effect, so `contradiction` skips
+    // its content and lets every variant pass.
     let is_ignored = verdicts.iter().all(|(found, _)| found.is_none());
     let are_right = (verdicts.iter()).all(|(found, is_possible)| found.is_none() == *is_possible);
     assert!(
@@ -125,7 +130,8 @@ fn check_impossible(receiver: &Raft, message: &Message) {
     );
 }
 
-/// A reply to a read of an earlier run, whose number is higher or lower, answers no new read.
+/// Checks that a follower does not complete a new read with a `ReadIndexReply` left over from
+/// before a restart. The read ID in such a reply can be higher or lower than the new read's ID.
 pub(super) fn check_earlier_reads(follower: &Raft, at: StepContext) {
     let Some(leader) = follower.leader().filter(|&leader| leader != follower.id()) else {
         return;

@@ -14,13 +14,14 @@ use super::machine::{LAG, Machine};
 use super::pairs::Ingredient;
 use super::{Context, Event, NodeEvent, between};
 
-/// The next step of a backup. Each has the last index that was committed before the call.
+/// The next step of a backup. Each variant holds the cluster's commit index from when the backup
+/// was requested; the backup must include that entry.
 pub(super) enum BackupStep {
-    /// The read has ended.
+    /// The read has completed, so request a snapshot.
     TakeSnapshot(u64),
-    /// The snapshot is durable.
+    /// The requested snapshot is durable, so look up the node's latest snapshot.
     FindSnapshot(u64),
-    /// This snapshot was the latest one.
+    /// Read the data of the snapshot that `FindSnapshot` found.
     Open(u64, Box<Snapshot>),
 }
 
@@ -39,7 +40,8 @@ impl Machine {
             BackupStep::FindSnapshot(committed) => committed,
             BackupStep::Open(committed, mut snapshot) => match self.read_data(&mut snapshot) {
                 Ok(()) => return self.check_backup(context, committed, &snapshot),
-                // A later snapshot has replaced the file.
+                // A newer snapshot has replaced the file in the meantime, so retry with the newer
+                // one.
                 Err(_) if latest.as_ref().map(|latest| latest.last) != Some(snapshot.last) => {
                     committed
                 }
@@ -68,7 +70,7 @@ impl Machine {
         }
     }
 
-    /// Reads the data of a snapshot, if it is in a file.
+    /// Loads `snapshot.data` from its file, if the disk keeps snapshots in files.
     fn read_data(&self, snapshot: &mut Snapshot) -> Result<(), StorageError> {
         if let Some(store) = self.disk.store() {
             snapshot.data = read_snapshot(&*store, snapshot.last)?;

@@ -27,7 +27,7 @@ pub(super) enum Call {
     Confirm,
     Snapshot,
     Backup,
-    /// The second step of a backup that must have this entry.
+    /// The snapshot request that follows a backup's read. The backup must include this log index.
     SnapshotForBackup(u64),
     Watch(WaitCondition),
 }
@@ -36,22 +36,24 @@ pub(super) enum Call {
 #[derive(Clone, Copy, Debug)]
 enum Awaits {
     Entry(Position),
-    /// A state with this entry, the last one that any node had committed.
+    /// A read that must reflect this index: the cluster's commit index when the call began.
     Read(u64),
-    /// The same for a confirmation, and whether a later term had a leader before the call.
+    /// A leadership confirmation, with the cluster's commit index when the call began. The flag is
+    /// true if a later term already had a leader then, in which case the confirmation must fail.
     Confirmation(u64, bool),
-    /// The same for a backup.
+    /// The read that starts a backup, with the cluster's commit index when the call began.
     ReadForBackup(u64),
-    /// The snapshot for a backup that must have this entry.
+    /// The snapshot for a backup, which must include this log index.
     SnapshotForBackup(u64),
-    /// A snapshot with this entry.
+    /// A snapshot that must include this log index.
     Snapshot(u64),
     Goal(WaitCondition),
 }
 
 impl Awaits {
-    /// Whether the node gives the call up in time. A snapshot waits for the disk, and the caller of
-    /// a wait for a leader or an entry chooses the timeout.
+    /// Whether the node itself must time the call out. There is no such deadline for a snapshot,
+    /// which waits for the disk, or for calls whose timeout the caller chooses, such as waiting for
+    /// a leader or for an applied index.
     fn has_deadline(self) -> bool {
         match self {
             Awaits::Snapshot(_) | Awaits::SnapshotForBackup(_) => false,
@@ -74,24 +76,26 @@ enum Returned {
     Seen(Seen),
 }
 
-/// The callers of a running node. All times are those of its clock.
+/// Tracks the pending calls to one running node. All times are measured on that node's clock.
 pub(super) struct Callers {
-    /// The calls by their numbers, and when each began.
+    /// The pending calls by call number, each with its start time.
     waiting: BTreeMap<u64, (Awaits, Time)>,
     calls: u64,
-    /// The number of the call that a test follows, until it has succeeded.
+    /// The number of the call that `follow_next_call` selected. Cleared when that call succeeds.
     followed: Option<u64>,
     sender: Sender<(u64, Returned)>,
     results: Receiver<(u64, Returned)>,
-    /// The commit index, and when it was first seen.
+    /// The node's commit index, and when the checks first saw that value.
     commit: (u64, Time),
-    /// The same for the applied index.
+    /// The node's applied index, and when the checks first saw that value.
     applied: (u64, Time),
-    /// When the recent confirmations failed. The protocol keeps their reads until they time out.
+    /// The times at which leadership confirmations recently failed. Each may leave a read pending
+    /// in the protocol, which counts against `max_reads` until it times out.
     unconfirmed: Vec<Time>,
-    /// When the latest message of each node arrived.
+    /// When the latest message from each peer arrived.
     pub(super) last_contact: BTreeMap<NodeId, Time>,
-    /// The end of the latest pause of the process. The deadlines of older calls count from here.
+    /// When the latest process pause ends. For calls that began earlier, the deadline is measured
+    /// from this time.
     pub(super) resumed: Time,
 }
 
@@ -113,8 +117,9 @@ impl Default for Callers {
     }
 }
 
-/// When a node has given up a call. A read waits for three timeouts for its index, and then for ten
-/// like a write.
+/// The time within which a node must answer a call or time it out, including a margin. Reads take
+/// longest: up to 3 election timeouts to get a read index, and then, like a write, up to 10 for the
+/// entry to be applied.
 fn longest_wait(raft: &Raft) -> Duration {
     raft.settings().election_timeout_max * 15
 }
@@ -157,7 +162,7 @@ impl Machine {
 }
 
 struct Caller {
-    /// The number of reads that may be left of failed confirmations.
+    /// The number of reads that failed leadership confirmations may have left pending in the node.
     unconfirmed: usize,
     number: u64,
     sender: Sender<(u64, Returned)>,
@@ -166,7 +171,7 @@ struct Caller {
     /// The latest term that had a leader.
     latest_led: Term,
     reached: Option<Reached>,
-    /// Whether its callback panics, after it has reported the result.
+    /// Whether the call's callback panics after it has reported the result.
     panics: bool,
 }
 
@@ -177,7 +182,7 @@ impl Caller {
         Responder::call(move |_, result| {
             let _ = sender.send((number, kind(result)));
             if panics {
-                // Without the panic hook, which would report a failure.
+                // `resume_unwind` skips the panic hook, which would report this panic as a failure.
                 std::panic::resume_unwind(Box::new("the query fails"));
             }
         })
@@ -287,7 +292,7 @@ impl Caller {
         Some(Awaits::Confirmation(self.committed, is_deposed))
     }
 
-    /// Begins a read. Returns the entry that its state must have.
+    /// Starts a read. If the node accepts it, returns the log index that the read must reflect.
     fn read(&mut self, node: &mut NodeState, now: Time) -> Option<u64> {
         let result = node.read(now, self.responder(Returned::Served));
         let is_true = match &result {
@@ -321,21 +326,23 @@ impl Callers {
         self.followed.is_none()
     }
 
-    /// Whether a call waits that ends without a further change of the cluster.
+    /// Whether any call other than a watch is pending. Watches do not count, because they may wait
+    /// for a change in the cluster that never comes.
     pub(super) fn are_busy(&self) -> bool {
         self.waiting
             .values()
             .any(|(awaits, _)| !matches!(awaits, Awaits::Goal(_)))
     }
 
-    /// Whether a call waits that must end although the disk of its node hangs.
+    /// Whether any pending call has a deadline, and so must return even if the node's disk hangs.
     pub(super) fn have_deadline(&self) -> bool {
         self.waiting
             .values()
             .any(|(awaits, _)| awaits.has_deadline())
     }
 
-    /// Checks the results that have arrived. Returns the next steps of backups.
+    /// Checks the call results that have arrived. For each result that belongs to a backup, returns
+    /// that backup's next step.
     pub(super) fn check_results(
         &mut self,
         context: &mut Context,
@@ -429,8 +436,9 @@ impl Callers {
         steps
     }
 
-    /// Checks that no call has waited long since the state machine last advanced, whatever the
-    /// threads of the node are doing.
+    /// Checks that no call with a deadline has waited for `longest_wait`, even if the node's
+    /// threads are blocked. The clock restarts when the applied index advances or a process pause
+    /// ends.
     pub(super) fn check_deadlines(&mut self, raft: &Raft, now: Time) {
         if self.applied.0 != raft.applied() {
             self.applied = (raft.applied(), now);
@@ -445,7 +453,8 @@ impl Callers {
         }
     }
 
-    /// Checks that each caller has a reason to wait, although all threads of the node wait, too.
+    /// Checks that every pending call has a valid reason to still be waiting. Call this only while
+    /// all of the node's threads are idle.
     pub(super) fn check_waiting(&mut self, node: &NodeState, now: Time) {
         let raft = &node.raft;
         if self.commit.0 != raft.commit() {

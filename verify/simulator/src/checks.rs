@@ -27,49 +27,55 @@ use super::pairs::Ingredient;
 use super::replicated::{Configurations, SessionModel};
 use super::store::unscrambled;
 
-/// The committed entries and the results, across all nodes.
+/// The cluster-wide state of the checks, including the committed entries and their results.
 #[derive(Default)]
 pub(super) struct Checks {
     pub(super) invariants: Invariants,
-    /// The reply of the state machine at an index, with the term.
+    /// The term of each applied entry and the state machine's reply to it, by log index.
     replies: BTreeMap<u64, (Term, Reply)>,
     /// The command that has run for each session and sequence number.
     commands: BTreeMap<(u64, u64), Bytes>,
-    /// What a restored cluster adds to the numbers of its sessions.
+    /// The offset that a restored or recovered cluster adds to its session IDs.
     session_offset: u64,
     pub(super) configurations: Configurations,
-    /// The sessions, if the test stays below their limits.
+    /// A reference model of the session table. It ignores the table's size limits, so only tests
+    /// that stay below those limits enable it.
     pub(super) sessions: Option<SessionModel>,
-    /// Whether a node has a wrong folder or a wrong address.
+    /// Whether the test has introduced a data directory or messages from another cluster. If so,
+    /// warnings about identity mismatches are expected.
     pub(super) has_foreign_nodes: bool,
     /// Whether all faults have ended, so that every call must succeed.
     pub(super) is_calm: bool,
-    /// Whether copies of the nodes [look ahead](super::lookahead).
+    /// Whether to run the [lookahead checks](super::lookahead), which try hypothetical events on
+    /// clones of the nodes.
     pub(super) looks_ahead: bool,
-    /// Whether the nodes run another state machine than the key-value store. Then equal states may
-    /// have different snapshots.
+    /// Whether the nodes run a user's state machine instead of the key-value store. Its snapshots
+    /// cannot be compared byte by byte, because equal states may be encoded differently.
     pub(super) has_service: bool,
-    /// For each restored snapshot, the last applied index before and after.
+    /// For each snapshot restore, the node's applied index before and after the restore.
     pub(super) restores: Vec<(u64, u64)>,
     /// The content of the backups that were taken.
     pub(super) backups: Vec<Snapshot>,
 }
 
-/// The progress of a node since it started.
+/// What the checks have observed of one node since its latest start.
 #[derive(Default)]
 pub(super) struct Seen {
     commit: u64,
     pub(super) applied: u64,
-    /// For a state on disk: the first entry whose commit the node learned in each term.
+    /// For each term in which the node's commit index advanced, the first index that it newly
+    /// learned to be committed. Tracked only for an on-disk state machine.
     learned: VecDeque<(u64, Term)>,
-    /// The end of its latest snapshot.
+    /// The position of the last entry that the node's latest snapshot covers.
     snapshot: Option<Position>,
-    /// The latest change, the latest durable one, and whether the snapshot was restored.
+    /// The IDs of the node's latest write and latest durable write, and whether its state machine
+    /// has caught up with its snapshot. The storage checks run only when one of these changes.
     stored: Option<(WriteId, WriteId, bool)>,
 }
 
 impl Checks {
-    /// The same properties for a new cluster that begins with this snapshot, and without sessions.
+    /// Creates the checks for a cluster that is restored from a backup. The new cluster begins with
+    /// the snapshot `start`, and has no sessions.
     pub(super) fn after_restore(&self, start: Snapshot, registry: Option<RegistryAt>) -> Checks {
         let mut configurations = Configurations::default();
         let (Position { term, index }, time) = (start.last, start.time);
@@ -96,8 +102,8 @@ impl Checks {
         }
     }
 
-    /// The same properties for a cluster that is recovered from the `log` of one node. `start` is
-    /// that node's snapshot, with the registry in it.
+    /// Creates the checks for a cluster that is recovered from one node's `log`. `start` is that
+    /// node's snapshot, if it has one, together with the registry stored in the snapshot.
     pub(super) fn after_recovery(
         &self,
         start: Option<(Snapshot, Option<RegistryAt>)>,
@@ -107,12 +113,13 @@ impl Checks {
         let mut checks = restored.unwrap_or_default();
         checks.session_offset = session_offset(checks.configurations.recover(log));
         checks.looks_ahead = self.looks_ahead;
-        // The model of the sessions cannot begin with those that are open in the snapshot.
+        // Disable the session model. It always starts empty, but the recovered snapshot may contain
+        // open sessions.
         checks.sessions = None;
         checks
     }
 
-    /// Checks the start of a node, or its next critical section.
+    /// Checks a node's state after it has started, and after each of its critical sections.
     pub(super) fn after_section(&mut self, seen: &mut Seen, node: &NodeState, disk: &Disk) {
         let (raft, known) = (&node.raft, self.last_committed());
         let stopped = node.stopped().is_some();
@@ -165,7 +172,7 @@ impl Checks {
             }
             let snapshot = disk.inspect(|stored| Some(stored.snapshot.as_ref()?.last));
             let end = disk.inspect(|stored| stored.log.last());
-            // The disk has the entries in place of a snapshot that has found no room.
+            // If the snapshot did not fit on the disk, the disk keeps the covered entries instead.
             let has_snapshot = snapshot == last || raft.has_unstored_snapshot();
             assert!(
                 !raft.is_durable() || (has_snapshot && end == raft.log().last()),
@@ -202,7 +209,8 @@ impl Checks {
         );
     }
 
-    /// Checks a job of the apply thread: it must follow in index order.
+    /// Checks that a job of the apply thread continues from the node's applied index: entries are
+    /// applied in order, a restore moves forward, and a snapshot is taken at exactly that index.
     fn applies(&mut self, id: NodeId, seen: &mut Seen, job: &Job) {
         let applied = seen.applied;
         match job {
@@ -273,22 +281,24 @@ impl Checks {
         );
     }
 
-    /// The reply to the entry at this position, if that was applied.
+    /// The state machine's reply to the entry at `at`, or `None` if no node has applied that entry.
     pub(super) fn reply(&self, at: Position) -> Option<&Reply> {
         let (term, reply) = self.replies.get(&at.index)?;
         (*term == at.term).then_some(reply)
     }
 
-    /// Checks the warnings of a node about other nodes.
+    /// Checks that a node warns about an identity mismatch with a peer only when there is a reason.
     pub(super) fn warns(&self, settings: &Settings, mismatches: &[(NodeId, Mismatch)]) {
         let id = settings.id;
         for (other, why) in mismatches {
-            // A node that lags may know a member by its former folder, or may have been removed.
+            // A lagging node can cause these warnings: it may still have a member's previous data
+            // directory on record, or may not know yet that it was removed.
             let lags = matches!(
                 why,
                 Mismatch::OtherFolder | Mismatch::ThisFolder | Mismatch::NoMember
             );
-            // A founder that was removed before it got a registry cannot recognise its cluster.
+            // An initial member that was removed before it received a registry never learned the
+            // cluster ID, so it may mistake its own cluster for a foreign one.
             let returns = *why == Mismatch::OtherCluster
                 && !settings.members.is_empty()
                 && self.configurations.ever_lacked(id);
@@ -304,7 +314,7 @@ impl Checks {
         self.invariants.committed.entry(index)
     }
 
-    /// The committed members, unless they are still the founders.
+    /// The latest committed membership, or `None` if no membership entry has been committed yet.
     pub(super) fn committed_members(&self) -> Option<&Members> {
         self.configurations.members()
     }
@@ -321,7 +331,7 @@ fn session_offset(cluster: ClusterId) -> u64 {
 }
 
 impl Context {
-    /// Checks a job that the state machine of a node begins.
+    /// Checks a job that a node's state machine is about to run, and records it for coverage.
     pub(super) fn begins_job(&mut self, id: NodeId, seen: &mut Seen, disk: &Disk, job: &Job) {
         self.checks.applies(id, seen, job);
         let is_session = |entry: &Entry| matches!(entry.payload, Payload::Session(_));
@@ -340,8 +350,10 @@ impl Context {
         {
             seen.learned.pop_front();
         }
-        // A restart takes the state for committed. With an earlier term, the node would then accept
-        // a leader that may lack these entries (figure 8).
+        // After a restart, a node treats everything in its on-disk state machine as committed. So
+        // the term in which it learned of an entry's commit must be durable before it applies the
+        // entry. If it restarted in an earlier term, it could accept a stale leader that lacks the
+        // entry (figure 8 of the Raft paper).
         if let Some(&(_, term)) = seen.learned.front() {
             let stored = disk.inspect(|stored| stored.hard_state.term);
             assert!(
@@ -354,7 +366,8 @@ impl Context {
     }
 }
 
-/// Passes a message of a correct node to another one, and checks its effect.
+/// Delivers a message from a correct node. Checks that the receiver does not reject the message as
+/// implausible, and that it handles its election timer correctly.
 pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
     let (id, from) = (node.raft.id(), message.from);
     if let Some(why) = node
@@ -369,7 +382,9 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
     enforce(check_election_timer(before, &node.raft, &message));
 }
 
-/// What threads wait for whose waits the simulator does not run.
+/// The values that blocked callers and the transfer thread wait on, captured before a critical
+/// section. The simulator does not run these two waits, so it checks their wake-ups by comparing
+/// the values before and after the section.
 pub(super) struct Awaited {
     callers: Leadership,
     sends_snapshots: bool,
@@ -383,7 +398,8 @@ impl Awaited {
         }
     }
 
-    /// Checks that the section which has ended wakes the threads that see a difference.
+    /// Checks that the critical section that just ended wakes the callers if the leadership
+    /// changed, and wakes the transfer thread if the last snapshot transfer ended.
     pub(super) fn check_wake_ups(self, node: &NodeState, woken: impl Fn(WaiterKind) -> bool) {
         let (id, now) = (node.raft.id(), Awaited::of(node));
         assert!(

@@ -23,7 +23,7 @@ pub(crate) fn are_seeds_chosen() -> bool {
     env::var("BIGLOCK_SEED").is_ok() || env::var("BIGLOCK_SEEDS").is_ok()
 }
 
-/// Parses `101-200`, or `100` for the seeds from 1.
+/// Parses a range such as `101-200`, or a count such as `100`, which means seeds 1 to 100.
 fn parse(text: &str) -> Option<RangeInclusive<u64>> {
     let Some((first, last)) = text.split_once('-') else {
         return Some(1..=text.parse().ok()?);

@@ -1,6 +1,6 @@
-//! Clients of the key-value store, or of another service, as state machines. Each finds the leader,
-//! sends its command, waits, and retries at another node. Sessions make each command run once
-//! (dissertation, chapter 6).
+//! Simulated clients of the key-value store or of a user's service. Each client is a state machine
+//! that finds the leader, sends a command, and retries at another node if no reply arrives in time.
+//! Sessions deduplicate the retries (Raft dissertation, chapter 6).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,7 +23,7 @@ use crate::linearizable::{History, OperationId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClientId(pub usize);
 
-/// Creates the n-th command.
+/// Generates a client's command from its number, or returns `None` to stop the client.
 pub type Commands = Box<dyn FnMut(&mut Rng, u64) -> Option<Command>>;
 
 /// The behaviour of a client.
@@ -34,16 +34,16 @@ pub struct Plan {
     pub think: Range<Duration>,
     /// The fraction of `Get` commands that are sent to any node as reads, without a log entry.
     pub reads_off_log: f64,
-    /// How long it waits for a reply before it asks another node.
+    /// How long the client waits for a reply before it retries at another node.
     pub patience: Duration,
-    /// The nodes that it can reach. Empty means all.
+    /// The nodes that the client can reach. An empty list means all nodes.
     pub nodes: Vec<NodeId>,
-    /// How long its session may be idle.
+    /// How long the client's session may be idle before it expires.
     pub session: Duration,
 }
 
 impl Plan {
-    /// A client that runs these commands one after the other, without pauses.
+    /// A client that runs these commands one after the other, with pauses of at most 5 ms.
     pub fn new(commands: impl FnMut(&mut Rng, u64) -> Option<Command> + 'static) -> Plan {
         Plan {
             commands: Box::new(commands),
@@ -88,37 +88,37 @@ enum Ask {
 pub(super) enum Answer {
     Session(SessionReply),
     Value(Option<Bytes>),
-    /// Ask another node: this one, if the node knows the leader.
+    /// Tells the client to retry at another node. Names the leader, if it is known.
     Elsewhere(Option<NodeId>),
 }
 
 struct Client {
     plan: Plan,
-    /// Its commands, if it is no client of the key-value store.
+    /// Generates the commands for a user's service. `None` for a client of the key-value store.
     workload: Option<Workload>,
     servers: Vec<NodeId>,
-    /// The node that it asks.
+    /// The index in `servers` of the node that the client currently sends its requests to.
     server: usize,
     session: Option<u64>,
-    /// Whether a cluster that is lost has opened the session.
+    /// Whether `session` dates from before the cluster was restored from a backup.
     has_former_session: bool,
     /// The number of the next command in the session.
     sequence: u64,
-    /// How many commands it has taken from its plan.
+    /// The number of commands that the client has taken from its plan.
     taken: u64,
     ended: u64,
     /// The current operation.
     doing: Option<Doing>,
     question: u64,
-    /// The current timer. Earlier ones are outdated.
+    /// The number of the current timer. Timer events with an earlier number are ignored.
     alarm: u64,
-    /// Whether it starts no new operations.
+    /// If true, the client starts no new operations.
     stopped: bool,
 }
 
 #[derive(Clone, Debug)]
 enum Doing {
-    /// Opens the session for this command.
+    /// The client is opening a session, and will then send this command.
     Open(Task),
     Call(OperationId, Task),
     Read(OperationId, String),
@@ -149,7 +149,7 @@ pub(super) struct Clients {
     pub(super) service_history: ServiceHistory,
     /// How many times a client learned that its session had expired.
     expired: u64,
-    /// The client that waits for the result of a node.
+    /// For each call that a node has yet to answer: the client, its request number, and the node.
     pending: BTreeMap<Ticket, (ClientId, u64, NodeId)>,
 }
 
@@ -183,7 +183,7 @@ impl Clients {
         id
     }
 
-    /// Replaces the commands in the plan of a client.
+    /// Makes a client take its commands from `workload` instead of from its plan.
     pub(super) fn set_workload(&mut self, id: ClientId, workload: Workload) {
         self.all[id.0].workload = Some(workload);
     }
@@ -219,8 +219,9 @@ impl Clients {
         &self.history
     }
 
-    /// A new cluster with this state replaces the former one, and a new history begins. The clients
-    /// keep their sessions and operations, and continue within a second.
+    /// Moves the clients to a restored cluster whose store holds `state`. Starts a new history,
+    /// which begins with one put for each restored key. The clients keep their old session IDs and
+    /// unfinished operations, and resume within a second.
     pub(super) fn outlive_cluster(&mut self, context: &mut Context, state: &KvStore) {
         let (now, operator) = (context.now, self.all.len() as u64);
         self.history = History::new();
@@ -250,7 +251,7 @@ impl Clients {
         }
     }
 
-    /// Starts a pause.
+    /// Schedules the client's next operation after a random think time.
     fn think(&mut self, context: &mut Context, id: ClientId) {
         let pause = between(&mut context.random, &self.all[id.0].plan.think);
         self.set_alarm(context, id, pause);
@@ -263,7 +264,8 @@ impl Clients {
         context.at(context.now + after, Event::Client(id, alarm));
     }
 
-    /// A pause or the wait for a reply is over.
+    /// Handles a client's timer. If a request has timed out, retries it at the next node. Otherwise
+    /// the think time is over, and the client starts its next operation.
     pub(super) fn wake(&mut self, context: &mut Context, id: ClientId, alarm: u64) {
         let client = &mut self.all[id.0];
         if client.alarm != alarm {
@@ -318,7 +320,7 @@ impl Clients {
         client.doing = Some(Doing::Call(operation, task));
     }
 
-    /// Sends the current request, possibly again.
+    /// Sends or retries the client's current request, and starts its timeout.
     fn ask(&mut self, context: &mut Context, id: ClientId) {
         let client = &self.all[id.0];
         let Some(doing) = &client.doing else {
@@ -350,7 +352,7 @@ impl Clients {
         self.set_alarm(context, id, timeout);
     }
 
-    /// A request arrives at a node.
+    /// Handles a client's request at a node. If the node refuses it, redirects the client.
     pub(super) fn serve(&mut self, context: &mut Context, machine: &mut Machine, request: Request) {
         let Some(node) = &machine.node else {
             return;
@@ -393,8 +395,8 @@ impl Clients {
         }
     }
 
-    /// A call has a result. If a client waits for it, sends the reply. Otherwise returns the
-    /// result.
+    /// Handles the outcome of a call. If a simulated client made the call, sends that client the
+    /// reply. Otherwise the test made the call, and the outcome is returned.
     pub(super) fn finish_call(
         &mut self,
         context: &mut Context,
@@ -418,7 +420,7 @@ impl Clients {
         self.pending.contains_key(&ticket)
     }
 
-    /// There will be no result.
+    /// Drops a pending call that will never get a result, because its node has crashed.
     pub(super) fn forget(&mut self, ticket: Ticket) {
         self.pending.remove(&ticket);
     }
@@ -438,7 +440,7 @@ impl Clients {
         }
     }
 
-    /// A reply arrives at a client.
+    /// Handles a reply that has arrived at a client.
     pub(super) fn receive(
         &mut self,
         context: &mut Context,
@@ -464,7 +466,7 @@ impl Clients {
         match (doing, answer) {
             (_, Answer::Elsewhere(leader)) => {
                 if client.servers[client.server] != from {
-                    // It has already asked another node.
+                    // Ignore a stale redirect: the client has already moved on to another node.
                     return;
                 }
                 let known = leader.and_then(|l| client.servers.iter().position(|&s| s == l));

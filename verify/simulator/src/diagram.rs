@@ -11,14 +11,16 @@ use super::recording::{Entry, Received, Recording, Server, State, What};
 const WIDTH: usize = 80;
 /// The width of the column with the time.
 const TIME: usize = 10;
-/// The width of a server's column. Servers that do not fit side by side share one column.
+/// The minimum and maximum width of a server's column. If the columns do not fit side by side, all
+/// servers share one column.
 const COLUMN: std::ops::RangeInclusive<usize> = 13..=32;
 /// How many events and actions are drawn.
 const MAX_ROWS: usize = 48;
-/// How many events of each server are drawn even if they are old.
+/// Each server's last `AT_LEAST` events are always drawn, however old they are.
 const AT_LEAST: usize = 2;
 
-/// The diagram. It ends with `failed`, the message of the failure.
+/// Draws the recorded events and each server's final state, followed by the failure message
+/// `failed`.
 pub fn draw(recording: &Recording, failed: &str) -> String {
     let columns = Columns::new(recording.servers.keys().copied().collect());
     let mut rows = rows(recording);
@@ -47,14 +49,15 @@ pub fn draw(recording: &Recording, failed: &str) -> String {
     text + "\n" + &failed.join("\n") + "\n"
 }
 
-/// An event, or an action of the test.
+/// A row of the diagram: either a server's event (`Ok`) or an action of the test (`Err`).
 struct Row<'a> {
     number: u64,
     at: Time,
     event: Result<(NodeId, String), &'a str>,
 }
 
-/// The last events and actions, and a few of each server.
+/// Selects the rows to draw: the `MAX_ROWS` most recent events and actions, plus each server's last
+/// `AT_LEAST` events.
 fn rows(recording: &Recording) -> Vec<Row<'_>> {
     let numbers = recording.servers.values().flat_map(|server| &server.events);
     let numbers = numbers.map(|entry| entry.number);
@@ -90,7 +93,7 @@ fn rows(recording: &Recording) -> Vec<Row<'_>> {
 
 struct Columns {
     ids: Vec<NodeId>,
-    /// The width of each. `None` if all servers share one column.
+    /// The width of each server's column, or `None` if all servers share one column.
     width: Option<usize>,
 }
 
@@ -118,7 +121,7 @@ impl Columns {
         }
     }
 
-    /// An event of one server.
+    /// Formats an event of one server.
     fn event(&self, time: &str, id: NodeId, what: &str) -> String {
         match self.width {
             Some(_) => self.row(time, |other| {
@@ -139,7 +142,7 @@ impl Columns {
         }
     }
 
-    /// A text for each server.
+    /// Formats one text per server: side by side, or one below the other if they share a column.
     fn each(&self, text: impl Fn(NodeId) -> String) -> String {
         match self.width {
             Some(_) => self.row("", text),
@@ -151,7 +154,7 @@ impl Columns {
         }
     }
 
-    /// A text in each column, wrapped to its width.
+    /// Formats a row with one text per column, each wrapped to the column width.
     fn row(&self, time: &str, text: impl Fn(NodeId) -> String) -> String {
         let width = self.width.unwrap_or(WIDTH);
         let cells: Vec<Vec<String>> = self.ids.iter().map(|&id| wrap(&text(id), width)).collect();
@@ -169,7 +172,7 @@ impl Columns {
         row
     }
 
-    /// A text across all columns.
+    /// Formats a banner that spans all columns.
     fn across(&self, time: &str, text: &str) -> String {
         let width = self.all() - TIME - 1;
         let times = std::iter::once(time).chain(std::iter::repeat(""));
@@ -183,7 +186,7 @@ impl Columns {
     }
 }
 
-/// Breaks a text into lines between its words. Later lines are indented.
+/// Wraps `text` at word boundaries, and indents the continuation lines.
 fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
@@ -220,7 +223,8 @@ fn state(state: Option<State>) -> String {
     }
 }
 
-/// The event in a few words. The column has the subject, so it names only the other server.
+/// Describes an event briefly. The column already shows which server the event happened on, so the
+/// text names only the peer.
 fn text(what: &What) -> String {
     match what {
         What::Did(event) => did(event),

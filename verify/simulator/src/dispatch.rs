@@ -10,11 +10,13 @@ use super::pairs::Ingredient;
 use super::recording::Cause;
 use super::{Context, Event, NodeEvent, Outcome, Sim, lookahead};
 
-/// The process checks that report the end of a process which runs.
+/// Configures false positives of the failure detector, which then reports a running leader's
+/// process as dead.
 pub(super) struct WrongChecks {
-    /// Whether some checks of each node are wrong until the faults end.
+    /// Whether every node gets occasional false positives, until the test ends its faults.
     pub(super) are_sporadic: bool,
-    /// The nodes whose checks are all wrong, as behind a new rule of a firewall.
+    /// The nodes whose failure detector always reports the leader as dead, as it might after a
+    /// firewall rule is added.
     pub(super) always_at: BTreeSet<NodeId>,
 }
 
@@ -87,7 +89,7 @@ impl Sim {
             }
             Event::ProcessChecked(id, boot, check) => {
                 let runs = self.machines[&check.node].node.is_some();
-                // A machine that cannot be reached reports nothing.
+                // A dead process is detected only if its machine's response can reach the prober.
                 let ended = !runs && context.network.reaches(check.node, id);
                 let may_err = context.wrong_checks.are_sporadic && !context.checks.is_calm;
                 let ended = ended
@@ -111,7 +113,8 @@ impl Sim {
         }
     }
 
-    /// Delivers results: to clients over the network, to other callers here.
+    /// Delivers the results of completed calls. Simulated clients get theirs over the network.
+    /// Results of the test's own calls are stored for `take_outcome`.
     pub(super) fn deliver_outcomes(&mut self) {
         loop {
             let outcomes = self.context.take_outcomes();
@@ -120,7 +123,8 @@ impl Sim {
             }
             for (ticket, outcome) in outcomes {
                 if let Outcome::Forgotten = outcome {
-                    // A refused call has no ticket.
+                    // A node also drops the responder when it refuses a call. That is harmless,
+                    // because nobody waits for the ticket of a refused call.
                     let waits = self.asked.contains(&ticket) || self.clients.awaits(ticket);
                     assert!(!waits, "a node forgot a waiting caller");
                     continue;
@@ -134,8 +138,8 @@ impl Sim {
         }
     }
 
-    /// Runs a step that the test begins at a machine, and delivers its results. The diagram of a
-    /// failure in it names `what` as the cause.
+    /// Runs `step` on a machine on behalf of the test, and then delivers the results of any
+    /// completed calls. If the step panics, the failure diagram shows `what` as the cause.
     pub(super) fn enter<T>(
         &mut self,
         id: NodeId,

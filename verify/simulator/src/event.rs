@@ -7,15 +7,17 @@ use super::backup::BackupStep;
 use super::client::{Answer, ClientId, Request};
 use super::recording::Cause;
 
-/// A planned event.
+/// An event in the simulator's queue.
 pub(super) enum Event {
     /// A message arrives.
     Deliver(Message),
-    /// A message of another cluster arrives.
+    /// A message from another cluster arrives.
     Foreign(Message),
-    /// An event within a node. The number is that of its start; a later start ignores the event.
+    /// An event within a node. The `u64` is the machine's boot count when the event was scheduled,
+    /// so that the event can be ignored if the node has restarted since.
     Node(NodeId, u64, NodeEvent),
-    /// The transport of a node has checked the process of the leader.
+    /// A node's failure detector finishes probing the leader's process. The `u64` is the probing
+    /// machine's boot count.
     ProcessChecked(NodeId, u64, ProcessCheck),
     /// A client's request arrives at a node.
     Request(NodeId, Request),
@@ -29,18 +31,18 @@ pub(super) enum Event {
 pub(super) enum NodeEvent {
     /// The preempted thread with this number runs again.
     Resumed(u64),
-    /// Its timer fires. It may be outdated.
+    /// The node's timer fires. The event may be stale, because timers are never cancelled.
     Wake,
-    /// A write ends.
+    /// A storage write completes.
     Written,
-    /// Its state machine finishes a job.
+    /// The state machine finishes a job.
     Applied,
-    /// It has written a snapshot of its own to a file.
+    /// The snapshot thread finishes writing the node's own snapshot to a file.
     Saved,
-    /// It has read or written the next chunk of a snapshot, or entries for a follower, or has
-    /// checked its files.
+    /// The transfer thread finishes one operation: reading or writing a snapshot chunk, reading
+    /// entries for a follower, or checking that the storage's files still exist.
     Transferred,
-    /// The background thread of its real storage runs the jobs that are due.
+    /// The real storage's background thread runs the jobs that are due.
     StorageJobs,
     /// The caller of a backup takes its next step.
     BackupContinues(BackupStep),
@@ -58,7 +60,8 @@ impl Event {
         }
     }
 
-    /// The node that handles the event, and the event for the diagram of a failure.
+    /// The node that handles this event, and a description of the event for the failure diagram.
+    /// Returns `None` if a client handles it.
     pub(super) fn cause(&self) -> Option<(NodeId, Cause)> {
         let (id, what) = match self {
             Event::Deliver(message) => return Some((message.to, Cause::Message(message.clone()))),

@@ -11,7 +11,8 @@ use super::network::is_reply;
 use super::pairs::Ingredient;
 use super::{Context, Event};
 
-/// The rules of such a node. It only answers messages, and its writes take no time.
+/// The protocol state of a node with another cluster's data directory. It has no timers or disk
+/// latency, and only answers messages.
 pub(super) struct ForeignNode(Raft);
 
 fn input(now: Time) -> StepContext {
@@ -19,15 +20,15 @@ fn input(now: Time) -> StepContext {
 }
 
 impl ForeignNode {
-    /// Starts a node with a folder that has a registry.
+    /// Starts the node from `folder`, which must contain the other cluster's registry.
     pub(super) fn start(now: Time, settings: Settings, folder: Stored) -> ForeignNode {
         ForeignNode(Raft::new(input(now), settings, folder))
     }
 
     /// Handles a message, and sends the answers.
     pub(super) fn receive(&mut self, context: &mut Context, message: Message) {
-        // These answer requests of the node that ran here before. `Sim::receive_foreign` checks the
-        // replies of another cluster.
+        // Ignore replies, which answer requests from the node that ran on this machine before.
+        // `Sim::receive_foreign` tests how a node handles replies from another cluster.
         if is_reply(message.body.inner()) && !matches!(message.body, Body::Introduction(_)) {
             return;
         }

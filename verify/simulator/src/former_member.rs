@@ -11,10 +11,12 @@ use biglock::{Message, Position, Stored, Time};
 use super::goals::Reached;
 use super::{Context, Event};
 
-/// The rules of such a node. It only answers messages, and its writes take no time.
+/// A node that still has its storage from before the restore. It only answers messages, and its
+/// writes complete instantly.
 pub(super) struct FormerMember {
     raft: Raft,
-    /// The end of its own snapshot. It takes no further one, so any other is from the new cluster.
+    /// The position of the snapshot that the node started with. The node never takes a snapshot
+    /// itself, so a snapshot at any other position must have come from the new cluster.
     own_snapshot: Position,
 }
 
@@ -29,7 +31,7 @@ impl FormerMember {
     /// Handles a message, and sends the answers.
     pub(super) fn receive(&mut self, context: &mut Context, message: Message) {
         let (raft, now) = (&mut self.raft, context.now);
-        // A real node drops it, or stops.
+        // A real node would drop an implausible message or stop, so it would not act on it.
         if raft.contradiction(&message).is_some() {
             return;
         }
@@ -55,7 +57,8 @@ impl FormerMember {
     }
 }
 
-/// Whether this answer confirms an entry of the leader's term, which permits a promotion.
+/// Whether `message` acknowledges a committed entry of the leader's current term. Such an
+/// acknowledgement would allow the leader to promote the sender to voter.
 fn confirms(context: &Context, message: &Message) -> bool {
     let Body::AppendReply {
         answer: AppendResult::Matched(index),

@@ -11,7 +11,7 @@ use super::{Context, Disk};
 /// Defines the goals, in groups according to the tests that must reach them.
 macro_rules! goals {
     ($($group:ident { $($name:ident,)* })*) => {
-        /// A situation.
+        /// A reachability goal: a situation that some run must reach.
         #[derive(Clone, Copy, Debug)]
         pub(super) enum Reached {
             $($($name,)*)*
@@ -105,7 +105,7 @@ goals! {
     }
 }
 
-/// A set of situations.
+/// A set of reached goals, with one bit for each `Reached` variant.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Goals(u128);
 
@@ -130,7 +130,7 @@ impl Goals {
 }
 
 impl Context {
-    /// Records a situation if it `occurs`.
+    /// If `occurs` is true, marks `goal` as reached. Some goals also count for pairwise coverage.
     pub(super) fn reaches(&mut self, goal: Reached, occurs: bool) {
         if !occurs {
             return;
@@ -154,9 +154,11 @@ impl Context {
         self.note(ingredient, true);
     }
 
-    /// Records whether a section has installed a snapshot that matches the log in memory, while the
-    /// disk still has the entries that this log has overwritten. Before the section, the log had
-    /// this `end` and this `commit` index.
+    /// Detects the goal `SnapshotCoversOverwrittenEntries`: the node has just installed a snapshot
+    /// that matches its in-memory log, but its disk still holds older, conflicting entries.
+    ///
+    /// `end` and `commit` are the node's last log position and commit index before the critical
+    /// section.
     pub(super) fn note_covered_entries(
         &mut self,
         raft: &Raft,
@@ -172,8 +174,8 @@ impl Context {
         }
     }
 
-    /// Records the situations that the state of a node shows after a section. Before it, its log
-    /// had this `end` and this `commit` index.
+    /// Records the goals that a node has reached in a critical section. `end` and `commit` are its
+    /// last log position and commit index before that section.
     pub(super) fn note_state(&mut self, node: &NodeState, end: Position, commit: u64) {
         let raft = &node.raft;
         let truncates = end.index > raft.log().before().index && !raft.log().contains(end);

@@ -103,45 +103,50 @@ pub struct Ticket(u64);
 /// The result of a call.
 #[derive(Debug)]
 pub enum Outcome {
-    /// A proposal.
+    /// The result of a proposal or a membership change.
     Decided(Decided),
-    /// A read: the value in the node's store at that moment, if a key was given.
+    /// The result of a read or a leadership confirmation. For a read, the second field is the key's
+    /// value in the node's store when the read completed.
     Served(Served, Option<Bytes>),
-    /// A request for a snapshot.
+    /// The result of a snapshot request.
     Snapshot(SnapshotTaken),
-    /// There will be no result: the node lost the call.
+    /// The node dropped the call without answering it.
     Forgotten,
 }
 
 type Mailbox = Arc<Mutex<Vec<(Ticket, Outcome)>>>;
 
-/// Everything around the machines.
+/// The simulation state that all machines share, such as the virtual time, the event queue and the
+/// network.
 struct Context {
     now: Time,
     random: Rng,
-    /// The future events by their time, and then by the order in which they were planned.
+    /// The event queue, ordered by due time. Events that are due at the same time run in the order
+    /// in which they were scheduled.
     planned: BTreeMap<(Time, u64), Event>,
-    /// The number of planned events.
+    /// The number of events scheduled so far. It serves as the tie-breaker in `planned`.
     number: u64,
     network: Network,
     checks: Checks,
-    /// The last events, for the diagram of a failure.
+    /// The most recent events, for the diagram that is printed if the test fails.
     recording: Recording,
     outside: Outside,
     mailbox: Mailbox,
     tickets: u64,
-    /// Whether to print every message and every change of leadership.
+    /// Whether to print every delivered message. Enabled by the `BIGLOCK_TRACE` environment
+    /// variable.
     trace: bool,
-    /// The number of events at the current time. It must not grow without end.
+    /// The number of events handled since the virtual time last advanced, to detect a livelock.
     at_once: u64,
     /// A hash of everything that happened.
     fingerprint: u64,
-    /// The situations that occurred.
+    /// The reachability goals that this run has reached.
     reached: goals::Goals,
-    /// The features and faults that occurred, if the test counts their pairs.
+    /// The features and faults that occurred, if the test measures pairwise coverage.
     occurrences: Option<pairs::Occurrences>,
     wrong_checks: dispatch::WrongChecks,
-    /// All sent messages, if they may arrive again, or in another cluster.
+    /// Every message sent so far, with its send time. Recorded only for tests that replay old
+    /// messages or deliver them to another cluster.
     sent: Option<Vec<(Time, Message)>>,
 }
 
@@ -151,11 +156,11 @@ pub struct Sim {
     machines: BTreeMap<NodeId, Machine>,
     clients: Clients,
     outcomes: BTreeMap<Ticket, Outcome>,
-    /// Calls without a result so far.
+    /// The test's calls that a node has accepted but not yet answered.
     asked: BTreeSet<Ticket>,
-    /// The maximum drift of a clock, in millionths.
+    /// The maximum clock drift, in parts per million.
     drift: i64,
-    /// The recorded state of the network.
+    /// The network's faults as last recorded for the failure diagram, to detect later changes.
     known: actions::Known,
 }
 
@@ -223,7 +228,8 @@ impl Sim {
     /// the cluster.
     pub fn add_machine(&mut self, settings: Settings, faults: DiskFaults) {
         let (id, mut disk) = (settings.id, Disk::new(faults));
-        // Two kinds of storages, so that each must understand the other one.
+        // Nodes with an even ID keep snapshots in files, and the others keep them in their write
+        // batches. This tests that the two kinds of storage work together in one cluster.
         if id.0 % 2 == 0 {
             disk = disk.with_files();
         }
@@ -238,7 +244,7 @@ impl Sim {
         self.context.now
     }
 
-    /// Advances the time.
+    /// Runs the simulation for this much virtual time.
     pub fn run_for(&mut self, time: Duration) {
         self.record_network();
         let end = self.context.now + time;
@@ -259,7 +265,8 @@ impl Sim {
         }
     }
 
-    /// Handles the next event up to `end`. If there is none, sets the time to `end`.
+    /// Handles the next event if it is due by `end`. Otherwise advances the time to `end` and
+    /// returns false.
     fn step(&mut self, end: Time) -> bool {
         let next = self.context.planned.first_entry();
         let Some(next) = next.filter(|next| next.key().0 <= end) else {
@@ -292,7 +299,7 @@ impl Sim {
 
     /// Starts a machine with the content of its disk.
     pub fn start(&mut self, id: NodeId) {
-        // The first starts are the set-up of a test, which its diagram omits.
+        // Starts at time zero are only test setup, so leave them out of the failure diagram.
         if self.now() > Time::ZERO {
             self.act(format!("server {} starts", id.0));
         }
@@ -360,7 +367,8 @@ impl Sim {
         let former_end = self.disk(id).faults().stalled_until;
         self.disk(id).change(|disk| disk.stalled_until = until);
         if self.context.now < former_end {
-            // The accesses that wait for the former end of the stall wait for the new one.
+            // The disk is already stalled. Reschedule the I/O that was waiting for the old end of
+            // the stall, so that it waits for the new end.
             let planned = &mut self.context.planned;
             for ((mut at, number), event) in planned.split_off(&(former_end, 0)) {
                 if let Event::Node(
@@ -377,7 +385,7 @@ impl Sim {
         }
     }
 
-    /// The chosen events of a node happen now, for whatever time they were planned.
+    /// Reschedules node `id`'s pending events that match `is_chosen`, so that they are due now.
     fn hasten(&mut self, id: NodeId, is_chosen: impl Fn(&NodeEvent) -> bool) {
         let context = &mut self.context;
         for ((at, number), event) in std::mem::take(&mut context.planned) {
@@ -418,7 +426,7 @@ impl Sim {
         }
     }
 
-    /// All nodes can reach each other again.
+    /// Repairs all cut links, so that all nodes can reach each other again.
     pub fn heal(&mut self) {
         self.context.network.mend_all();
     }
@@ -448,7 +456,7 @@ impl Sim {
         leaders.max_by_key(|&id| self.term(id))
     }
 
-    /// The term of a node; zero if it does not run.
+    /// A node's current term, or zero if the node is down.
     pub fn term(&self, id: NodeId) -> Term {
         self.raft(id).map_or(Term(0), Raft::term)
     }
@@ -458,7 +466,7 @@ impl Sim {
         self.raft(id).map(|raft| raft.role().kind())
     }
 
-    /// The last applied index of a node; zero if it does not run.
+    /// A node's last applied index, or zero if the node is down.
     pub fn applied(&self, id: NodeId) -> u64 {
         self.raft(id).map_or(0, Raft::applied)
     }
@@ -494,13 +502,13 @@ impl Sim {
         node.map_or(0, |node| node.shared.waiting_callers())
     }
 
-    /// Whether the node is writing.
+    /// Whether the node has a storage write in progress.
     pub fn is_writing(&self, id: NodeId) -> bool {
         let node = self.machines.get(&id).and_then(|m| m.node.as_ref());
         node.is_some_and(machine::RunningNode::is_writing)
     }
 
-    /// Whether the election thread of the node waits for votes.
+    /// Whether the node's election thread is waiting for votes.
     pub fn is_campaigning(&self, id: NodeId) -> bool {
         let node = self.machines.get(&id).and_then(|m| m.node.as_ref());
         node.is_some_and(machine::RunningNode::is_campaigning)
@@ -517,7 +525,7 @@ impl Sim {
         self.machines[&id].clock(self.context.now)
     }
 
-    /// A hash of everything that happened. Equal seeds have equal hashes.
+    /// A hash of the run so far. The same test with the same seed always gives the same hash.
     pub fn fingerprint(&self) -> u64 {
         self.context.fingerprint
     }
@@ -534,7 +542,7 @@ impl Context {
         self.planned.insert((at, self.number), event);
     }
 
-    /// Sends a message.
+    /// Checks a message and hands it to the network. `stored` is the term on the sender's disk.
     fn send(&mut self, message: Message, stored: Term) {
         self.checks.invariants.check_send(&message, stored);
         self.mix(message.to.0 ^ message.term.0 << 8);
@@ -550,7 +558,7 @@ impl Context {
         }
     }
 
-    /// The fault because of which the network has lost this message.
+    /// Determines which kind of fault made the network drop this message, for pairwise coverage.
     fn cause_of_loss(&self, &Message { from, to, .. }: &Message) -> Ingredient {
         let reaches = |from, to| self.network.reaches(from, to);
         let mut others = self.recording.servers.keys();
@@ -563,7 +571,8 @@ impl Context {
         }
     }
 
-    /// Creates a ticket whose outcome the caller can fetch later.
+    /// Creates a ticket for a call, and the responder to pass to the node. The responder converts
+    /// the call's result with `outcome`, and puts it in the mailbox under that ticket.
     fn ticket<T: 'static>(
         &mut self,
         outcome: impl FnOnce(T) -> Outcome + Send + 'static,
@@ -584,13 +593,15 @@ impl Context {
     }
 
     fn mix(&mut self, value: u64) {
-        // The multiplier of Knuth's generator suffices to tell two runs apart.
+        // The hash only has to tell two runs apart, so multiplying by the constant from Knuth's
+        // linear congruential generator is good enough.
         let mixed = (self.fingerprint ^ value).wrapping_mul(6_364_136_223_846_793_005);
         self.fingerprint = mixed.rotate_left(29);
     }
 }
 
-/// A waiting caller. It notices if the node drops its call.
+/// Posts a call's result to the mailbox. If the node drops the call without answering, the waiter
+/// posts `Outcome::Forgotten` instead.
 struct Waiter {
     mailbox: Mailbox,
     ticket: Option<Ticket>,

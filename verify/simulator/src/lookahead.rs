@@ -14,7 +14,8 @@ use super::machine::{Machine, RunningNode};
 use super::network::is_reply;
 use super::{Context, Sim, altered};
 
-/// Whether to look ahead after this message. Of the frequent kinds, only some are chosen.
+/// Whether to run the lookahead checks after delivering this message. They are sampled: about 1 in
+/// 32 for AppendEntries and their successful replies, and 1 in 3 for all other messages.
 pub(super) fn is_due(context: &Context, message: &Message) -> bool {
     let is_frequent = matches!(
         message.body.inner(),
@@ -29,14 +30,14 @@ pub(super) fn is_due(context: &Context, message: &Message) -> bool {
 }
 
 impl Sim {
-    /// Checks what the receiver of a message could do next.
+    /// Runs the lookahead checks on the node that has just received `message`.
     pub(super) fn look_ahead(&mut self, message: Message) {
         if let Some(receiver) = self.raft(message.to) {
             let (at, number) = (
                 self.machines[&message.to].input(self.now()),
                 self.context.number,
             );
-            // Each altered message costs a copy of the node.
+            // Fuzz only occasionally, because each mutated message needs its own clone of the node.
             if number.is_multiple_of(7) {
                 altered::check(receiver, at, &message, number);
                 altered::check_earlier_reads(receiver, at);
@@ -49,8 +50,8 @@ impl Sim {
         }
     }
 
-    /// Checks the lease of a leader that has not committed an entry of its term yet. That phase is
-    /// too short for the sampled checks to meet it often.
+    /// Checks the lease of a leader that has not yet committed an entry of its own term. This runs
+    /// after every message, because the phase is so short that the sampled checks rarely hit it.
     pub(super) fn check_first_lease(&mut self, id: NodeId) {
         let is_new = |raft: &Raft| raft.log().term_at(raft.commit()) != Some(raft.term());
         if self.context.checks.looks_ahead && self.raft(id).is_some_and(is_new) {
@@ -58,9 +59,13 @@ impl Sim {
         }
     }
 
-    /// While a leader would serve a read without a message, a majority must neither vote nor
-    /// campaign, even if these nodes restart now. The leader's process may be paused until the read
-    /// arrives, and its current write may end before any timer fires.
+    /// Checks that a leader's lease is safe. For as long as the leader would serve a read without
+    /// contacting its followers, a majority must neither vote nor campaign, even if those nodes
+    /// restart now.
+    ///
+    /// The check tries reads at several future times on a clone of the leader, without running its
+    /// timers. This models a process that is paused until the read arrives, and whose pending write
+    /// then completes before any timer fires.
     pub(super) fn check_lease(&mut self, id: NodeId) {
         let leader = self.raft(id).filter(|_| self.leads(id));
         let Some((leader, lease)) = leader.and_then(|raft| Some((raft, raft.settings().lease?)))
@@ -96,7 +101,9 @@ impl Sim {
         self.context.reaches(Reached::Lease, bound.len() > 1);
     }
 
-    /// A request for a registered folder has no effect on an empty one.
+    /// Checks that the receiver would reject this request if it had lost its data directory and
+    /// restarted with an empty one. Applies only once the sender should know the original
+    /// directory's ID.
     fn check_wrong_folder(&mut self, message: Message) {
         let names_folder =
             matches!(&message.body, Body::Addressed { to, .. } if to.folder.is_some());
@@ -124,7 +131,8 @@ impl Sim {
         self.context.reaches(Reached::WrongFolder, true);
     }
 
-    /// A message of another cluster changes nothing in a node that knows its own cluster.
+    /// Delivers a message from another cluster, and checks that it does not affect the receiver.
+    /// Skips a receiver that has not stored its own cluster ID yet.
     pub(super) fn receive_foreign(&mut self, message: Message) {
         let knows = |stored: &Stored| {
             stored
@@ -154,7 +162,8 @@ impl Sim {
 }
 
 impl Machine {
-    /// An input at this virtual time, with the shortest election timeout.
+    /// The `StepContext` for a protocol step at the virtual time `time`. Its random value is zero,
+    /// which selects the minimum election timeout.
     fn input(&self, time: Time) -> StepContext {
         StepContext {
             now: self.clock(time),
@@ -162,7 +171,8 @@ impl Machine {
         }
     }
 
-    /// Whether the node neither votes nor campaigns until `then`, with and without a restart `now`.
+    /// Whether the node would still refuse to vote or campaign at the time `then`, both if it keeps
+    /// running and if it restarts at `now`.
     fn keeps_promise(&self, now: Time, then: Time) -> bool {
         let restarted = self.load(self.input(now), self.disk.inspect(Stored::clone), None);
         let running = self.node.as_ref().map(|node| node.shared.raft.clone());
@@ -172,14 +182,16 @@ impl Machine {
             let (from, to, term) = (NodeId(u64::MAX), self.id, Term(raft.term().0 + 2));
             let last = Position {
                 term: Term(term.0 - 1),
-                // A joining node would refuse a short log even without a promise.
+                // Claim a longer log, so that only the lease promise can cause a refusal. A joining
+                // node would refuse a candidate with a short log anyway.
                 index: raft.log().last().index + 1,
             };
             let request = Body::RequestVote {
                 last,
                 handed_over: false,
             };
-            // Another message may bring the term before the request does.
+            // Request the vote again after a pre-vote, because the promise must also hold if an
+            // earlier message has already told the node about the new term.
             for request in [request.clone(), Body::PreVote { attempt: 0, last }, request] {
                 let body = Body::Addressed {
                     to: ExpectedIdentity {

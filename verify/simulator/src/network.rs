@@ -29,7 +29,7 @@ pub struct LinkFaults {
     pub late_replies: f64,
     /// The additional delay of late replies.
     pub late: Range<Duration>,
-    /// Whether messages of one link may overtake each other.
+    /// Whether messages on the same link may be reordered.
     pub reorders: bool,
 }
 
@@ -49,8 +49,8 @@ impl LinkFaults {
         }
     }
 
-    /// The course's "unreliable" network: delays of 0 to 26 ms, and 10 % of requests and of replies
-    /// are lost.
+    /// The "unreliable" network of the MIT 6.824 labs. It delays messages by 0 to 26 ms, and drops
+    /// 10 % of requests and 10 % of replies.
     pub fn unreliable() -> LinkFaults {
         LinkFaults {
             delay: Duration::ZERO..26 * MILLI,
@@ -61,8 +61,8 @@ impl LinkFaults {
         }
     }
 
-    /// The unreliable network plus the course's "long reordering": two thirds of the replies are
-    /// delayed by another 200 to 2,200 ms.
+    /// The unreliable network plus the "long reordering" of the MIT 6.824 labs: two thirds of the
+    /// replies are delayed by another 200 to 2,200 ms.
     pub fn long_reordering() -> LinkFaults {
         LinkFaults {
             late_replies: 2.0 / 3.0,
@@ -71,7 +71,8 @@ impl LinkFaults {
         }
     }
 
-    /// The times at which a message that leaves at `now` arrives: none, one or two.
+    /// The arrival times of a message sent at `now`: none if it is dropped, two if it is
+    /// duplicated.
     fn arrivals(&self, random: &mut Rng, now: Time, reply: bool) -> Vec<Time> {
         let lost = if reply {
             self.lost_replies
@@ -101,7 +102,7 @@ impl LinkFaults {
 /// The number and size of messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// Requests. Each would be a remote procedure call in the course.
+    /// The number of requests, which corresponds to the RPC count in the MIT 6.824 labs.
     pub requests: u64,
     /// All messages.
     pub messages: u64,
@@ -122,11 +123,12 @@ pub struct Network {
     pub narrow: BTreeMap<(NodeId, NodeId), NarrowLink>,
     /// The behaviour of links between clients and nodes.
     pub to_clients: LinkFaults,
-    /// Whether only replies to AppendEntries are lost.
+    /// If true, every reply to an AppendEntries is dropped. Other messages are not affected.
     pub loses_acks: bool,
-    /// Links that are cut: from, to.
+    /// The links that are cut, as `(from, to)`.
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
-    /// When the last message arrives on each link that keeps the order.
+    /// The latest arrival time so far on each link that preserves order. A new message must not
+    /// arrive before it.
     latest: BTreeMap<(NodeId, NodeId), Time>,
     traffic: Traffic,
 }
@@ -166,12 +168,13 @@ impl Network {
         self.cut.clear();
     }
 
-    /// Whether a message that leaves now would arrive.
+    /// Whether the link from `from` to `to` is connected. It may still drop messages at random.
     pub fn reaches(&self, from: NodeId, to: NodeId) -> bool {
         !self.cut.contains(&(from, to))
     }
 
-    /// Sends a message. Returns the times at which it arrives.
+    /// Sends a message between nodes. Returns its arrival times: none if it is dropped, two if it
+    /// is duplicated.
     pub(super) fn carry(&mut self, random: &mut Rng, now: Time, message: &Message) -> Vec<Time> {
         let body = message.body.inner();
         let reply = is_reply(body);
@@ -202,7 +205,7 @@ impl Network {
         arrivals
     }
 
-    /// The same between a node and a client.
+    /// Returns the arrival times of a message between a client and a node, in either direction.
     pub(super) fn carry_to_client(&self, random: &mut Rng, now: Time, reply: bool) -> Vec<Time> {
         self.to_clients.arrivals(random, now, reply)
     }

@@ -61,12 +61,13 @@ ingredients! {
 
 const COUNT: usize = NAMES.len();
 
-/// A set of pairs. Each ingredient has a bit for each other one.
+/// The pairs of features and faults that have occurred together, as a bit matrix indexed by
+/// `Ingredient`. A pair is in the set if the bit for either order is set.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pairs([u64; COUNT]);
 
 impl Pairs {
-    /// The number of different pairs.
+    /// The number of possible pairs.
     pub(super) const ALL: usize = COUNT * (COUNT - 1) / 2;
 
     pub(super) fn add(&mut self, other: &Pairs) {
@@ -84,7 +85,7 @@ impl Pairs {
     }
 }
 
-/// What has occurred in one cluster.
+/// When each feature or fault last occurred in one cluster, and the pairs covered so far.
 #[derive(Default)]
 pub(super) struct Occurrences {
     latest: [Option<Time>; COUNT],
@@ -105,7 +106,8 @@ impl Occurrences {
 }
 
 impl Context {
-    /// Records a feature or a fault if it `occurs` now, and if the test counts pairs.
+    /// Records that a feature or fault has just had an effect. Does nothing if `occurs` is false,
+    /// or if the test does not measure pairwise coverage.
     pub(super) fn note(&mut self, what: Ingredient, occurs: bool) {
         if occurs && let Some(occurrences) = &mut self.occurrences {
             occurrences.note(what, self.now);

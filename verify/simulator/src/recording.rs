@@ -1,4 +1,5 @@
-//! The last events of each server and the last actions of the test, for the [diagram] of a failure.
+//! Records each server's most recent events and the test's most recent actions, for the [diagram]
+//! that is printed if the test fails.
 //!
 //! Recording is always on, although a diagram is drawn only after a failure, so it must be cheap.
 //! Within an unbroken run of routine events, such as heartbeats, events of one kind are merged.
@@ -13,7 +14,7 @@ use biglock::node::{Event, EventFinder, NodeState};
 use biglock::raft::{AppendResult, Body, VoteResult};
 use biglock::{Message, NodeId, Position, RoleKind, Term, Time};
 
-/// How many events of a server, and how many actions, are kept.
+/// The number of recent events kept for each server, and the number of recent test actions kept.
 const KEPT: usize = 14;
 
 /// The last events of a cluster.
@@ -23,7 +24,8 @@ pub struct Recording {
     pub(super) servers: BTreeMap<NodeId, Server>,
     /// The actions of the test.
     pub(super) actions: VecDeque<Entry<String>>,
-    /// The event that a server is handling, and its time.
+    /// The event that is being handled right now, with its time and server. If a check panics, the
+    /// diagram shows this event as the cause.
     pub(super) cause: Option<(Time, NodeId, Cause)>,
     /// The number of events so far.
     number: u64,
@@ -33,7 +35,7 @@ pub struct Recording {
 pub(super) enum Cause {
     Message(Message),
     ForeignMessage(Message),
-    /// Another event, in words that follow the name of the server.
+    /// Any other event, as a phrase that follows the server's name, such as "wakes a thread".
     Other(&'static str),
 }
 
@@ -57,18 +59,18 @@ impl fmt::Display for Cause {
 #[derive(Default)]
 pub(super) struct Server {
     pub(super) events: VecDeque<Entry<What>>,
-    /// Its state after the last section. `None` while it is down.
+    /// The server's state after its latest critical section, or `None` while it is down.
     pub(super) state: Option<State>,
 }
 
-/// An event, its time, and its place among all events.
+/// A recorded event or action, with its time and a cluster-wide sequence number.
 pub(super) struct Entry<W> {
     pub(super) at: Time,
     pub(super) number: u64,
     pub(super) what: W,
 }
 
-/// The state of a server in short.
+/// A summary of a server's state.
 #[derive(Clone, Copy)]
 pub(super) struct State {
     pub(super) role: RoleKind,
@@ -80,11 +82,11 @@ pub(super) struct State {
 /// An event of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum What {
-    /// It did this.
+    /// Something that the server did, such as voting or committing.
     Did(Event),
-    /// It received a message of this server and term.
+    /// The server received a message with this sender and term.
     Received(NodeId, Term, Received),
-    /// It stopped, for this reason.
+    /// The server stopped, for this reason.
     Stopped(String),
 }
 
@@ -94,7 +96,7 @@ pub(super) enum Received {
     VoteRequest,
     Vote(VoteResult),
     Heartbeat,
-    /// The entries from the first to the second index.
+    /// An AppendEntries, with the indexes of its first and last entry.
     Entries(u64, u64),
     /// The reply of a follower.
     Reply(AppendResult),
@@ -141,7 +143,8 @@ impl Recording {
             Body::AppendReply { answer, .. } => Received::Reply(*answer),
             Body::InstallSnapshot { .. } => Received::Snapshot,
             Body::TimeoutNow => Received::TimeoutNow,
-            // The answers to pre-votes are events of the voters.
+            // These messages are not drawn. Pre-votes still show up, because the voter records its
+            // answer as an event.
             Body::PreVote { .. }
             | Body::PreVoteReply { .. }
             | Body::SnapshotReply { .. }
@@ -166,7 +169,8 @@ impl Recording {
         self.is_now(node);
     }
 
-    /// Records that a server sends a message. `event` is the event of that, if it is one.
+    /// Records the `event` that an outgoing message represents, such as a refused vote. Most
+    /// messages have no event and are not recorded.
     pub(super) fn sends(&mut self, at: Time, message: &Message, event: Option<Event>) {
         if let Some(event) = event {
             self.did(at, message.from, message.term, event);
@@ -191,12 +195,14 @@ impl Recording {
         self.servers.entry(id).or_default().state = None;
     }
 
-    /// Records an event. It may replace an earlier one of the same kind.
+    /// Records an event. A routine event, such as a heartbeat, is merged with a recent event of the
+    /// same kind if possible.
     pub(super) fn add(&mut self, at: Time, id: NodeId, mut what: What) {
         let action = self.actions.back().map_or(0, |action| action.number);
         let events = &mut self.servers.entry(id).or_default().events;
         if what.is_routine() {
-            // Only the routine since the last other event, so that the order stays visible.
+            // Never merge across a test action or a non-routine event, so that the diagram still
+            // shows what happened before and after it.
             let recent = events.iter().rev();
             let recent = recent.take_while(|old| old.number > action && old.what.is_routine());
             let found = recent
@@ -221,7 +227,7 @@ fn keep<W>(entries: &mut VecDeque<Entry<W>>, new: Entry<W>) {
 }
 
 impl What {
-    /// Whether such events follow each other all the time in a cluster that works.
+    /// Whether this kind of event happens constantly in a healthy cluster.
     fn is_routine(&self) -> bool {
         matches!(
             self,
@@ -237,7 +243,8 @@ impl What {
         )
     }
 
-    /// One event for this one and `next`, if they are of the same kind.
+    /// Merges this event with `next`, such as two appends of adjacent index ranges. Returns `None`
+    /// if they cannot be merged.
     fn continued_by(&self, next: &What) -> Option<What> {
         match (self, next) {
             (What::Did(Event::Appends(first, end)), What::Did(Event::Appends(start, last)))
@@ -270,10 +277,10 @@ impl What {
     }
 }
 
-/// The log target of the lines of a node, which has the same events.
+/// The `tracing` target. It is the one under which a real node logs the same events.
 const LOG_TARGET: &str = "biglock::node";
 
-/// A virtual time in seconds.
+/// Displays a virtual time in seconds.
 pub(super) struct Seconds(pub(super) Time);
 
 impl fmt::Display for Seconds {
@@ -284,18 +291,19 @@ impl fmt::Display for Seconds {
 }
 
 thread_local! {
-    /// The recording of the simulation that this thread ended by a panic.
+    /// The recording of a simulation that panicked on this thread, saved during unwinding.
     static LEFT: RefCell<Option<Recording>> = const { RefCell::new(None) };
 }
 
-/// Takes the recording of the simulation that this thread ended by a panic, if there is one.
+/// Takes the recording that a panicking simulation has left behind on this thread, if any.
 pub fn take_left() -> Option<Recording> {
     LEFT.take()
 }
 
 impl Drop for Recording {
     fn drop(&mut self) {
-        // A test may have several simulations. The latest one is dropped first.
+        // On a panic, save the recording for the failure diagram. If the test has several
+        // simulations, keep only the newest, which is dropped first.
         if std::thread::panicking() && !self.servers.is_empty() {
             LEFT.with_borrow_mut(|left| {
                 if left.is_none() {

@@ -11,16 +11,19 @@ use biglock_spec::invariants::{check_registry, check_voters, enforce, registry_a
 
 use super::Disk;
 
-/// The committed members and registries, by the index at which each begins.
+/// The history of committed memberships and registries, each keyed by the log index at which it
+/// takes effect. A registry holds the cluster ID and the members' data directory IDs.
 #[derive(Default)]
 pub(super) struct Configurations {
     members: BTreeMap<u64, Members>,
     registries: BTreeMap<u64, Registry>,
     /// The log time of the last committed entry.
     time: Time,
-    /// The nodes that were promoted by force, which does not wait for their registration.
+    /// The nodes that were promoted by force. Unlike other voters, they may be missing from the
+    /// registry, because a forced promotion does not wait for their data directory ID.
     pub(super) forced: BTreeSet<NodeId>,
-    /// After a disaster recovery: the index of the entry with the new cluster ID, and that ID.
+    /// Set after a disaster recovery: the index of the entry that assigns the new cluster ID, and
+    /// the ID itself.
     recovery: Option<(u64, ClusterId)>,
 }
 
@@ -29,8 +32,8 @@ fn as_of<T>(all: &BTreeMap<u64, T>, index: u64) -> Option<&T> {
 }
 
 impl Configurations {
-    /// Adds the whole log of a recovered node, which nothing can overwrite any more. Returns the
-    /// new cluster ID.
+    /// Records the memberships and registries in a recovered node's log. The whole log counts as
+    /// committed, because no other node is left to overwrite it. Returns the new cluster ID.
     pub(super) fn recover(&mut self, log: &Log) -> ClusterId {
         for (index, entry) in log.iter() {
             if let Payload::Members(members) = &entry.payload {
@@ -75,19 +78,21 @@ impl Configurations {
         self.registries.insert(index, new);
     }
 
-    /// The members of the latest committed change.
+    /// The latest committed membership.
     pub(super) fn members(&self) -> Option<&Members> {
         as_of(&self.members, u64::MAX)
     }
 
-    /// Whether a committed registry lacks this node.
+    /// Whether node `id` is missing from any registry that was ever committed.
     pub(super) fn ever_lacked(&self, id: NodeId) -> bool {
         self.registries
             .values()
             .any(|registry| !registry.folders.contains_key(&id))
     }
 
-    /// Checks the members of a node, also if their entry is only on its disk.
+    /// Checks that a node uses the membership that is in effect at its commit index, unless it has
+    /// a newer, uncommitted one. This must hold even if the membership entry is no longer in
+    /// memory.
     pub(super) fn check_members(&self, raft: &Raft) {
         let committed = as_of(&self.members, raft.commit());
         assert!(
@@ -98,19 +103,22 @@ impl Configurations {
         );
     }
 
-    /// A directory's copy of this registry. In a recovered cluster, the copy has the new cluster ID
-    /// even if the registry is from before the recovery.
+    /// Returns `registry` as a node should store it in its data directory. In a recovered cluster,
+    /// the stored copy has the new cluster ID even if the registry dates from before the recovery.
     fn as_stored(&self, registry: Option<&Registry>) -> Option<Registry> {
         let mut copy = registry?.clone();
         copy.cluster = self.recovery.map_or(copy.cluster, |(_, cluster)| cluster);
         Some(copy)
     }
 
-    /// Checks the registry of a node that has restored its snapshot, and the copy in its folder.
+    /// Checks a node's in-memory registry, and the copy in its data directory, against the
+    /// committed entries. The node must have finished restoring its snapshot.
     pub(super) fn check_registry(&self, raft: &Raft, disk: &Disk) {
         let (id, commit) = (raft.id(), raft.commit());
         let known = as_of(&self.registries, commit);
-        // A joiner that restarts while it replays a recovered log continues from its stored copy.
+        // A joining node may restart before its log reaches the entry of a disaster recovery. It
+        // then uses the registry stored in its data directory, which already has the new cluster ID
+        // and so differs from the registry in the log.
         let end = raft.log().last().index;
         let uses_copy = self.recovery.is_some_and(|(last, _)| end < last)
             && raft.registry() == self.as_stored(as_of(&self.registries, end)).as_ref();
@@ -125,8 +133,10 @@ impl Configurations {
                     .map(|(at, copy)| (*at, copy))
                     .unzip();
                 let right = as_of(&self.registries, commit.max(since.unwrap_or(0)));
-                // A node binds its folder when a registry has it, or a leader names a cluster. The
-                // leader may be gone when the snapshot of an unregistered node becomes durable.
+                // A node that is not registered yet may have no stored copy. It stores one only
+                // once the registry lists its data directory, or its leader's requests carry the
+                // cluster ID. And it may have lost its leader by the time a snapshot with the
+                // registry becomes durable.
                 let is_own =
                     |registry: &Registry| registry.folders.get(&id) == Some(&Some(identity.folder));
                 let is_unbound = copy.is_none() && !right.is_some_and(is_own);
@@ -139,7 +149,8 @@ impl Configurations {
     }
 }
 
-/// The open sessions, without limits on their number and size.
+/// A reference model of the session table, keyed by the log index that opened each session. Unlike
+/// the real table, it does not limit the number or size of sessions.
 #[derive(Default)]
 pub(super) struct SessionModel(BTreeMap<u64, Session>);
 
@@ -152,7 +163,8 @@ struct Session {
 }
 
 impl SessionModel {
-    /// Checks the reply to the next entry. Clients know a session by its index plus the offset.
+    /// Applies the next committed entry to the model, and checks the node's `reply` to it. The
+    /// session ID that a client sees is the index of the opening entry plus `offset`.
     pub(super) fn check(&mut self, (index, offset): (u64, u64), entry: &Entry, reply: &Reply) {
         let (Payload::Session(request), Reply::Session(reply)) = (&entry.payload, reply) else {
             return;

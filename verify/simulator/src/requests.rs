@@ -13,7 +13,7 @@ impl Sim {
     /// Proposes a command at a node.
     ///
     /// # Errors
-    /// If the node refuses it or does not run.
+    /// `Some(error)` if the node refuses the proposal, or `None` if the node is down or paused.
     pub fn propose(
         &mut self,
         id: NodeId,
@@ -37,7 +37,7 @@ impl Sim {
     /// Reads `key` from the store of a node, after the node has confirmed a read index.
     ///
     /// # Errors
-    /// If the node refuses it or does not run.
+    /// `Some(error)` if the node refuses the read, or `None` if the node is down or paused.
     pub fn read(&mut self, id: NodeId, key: &str) -> Result<Ticket, Option<ReadError>> {
         let store = self.machines[&id].node.as_ref().map(|l| l.store.clone());
         let store = store.ok_or(None)?;
@@ -50,10 +50,11 @@ impl Sim {
         self.settled(ticket, result)
     }
 
-    /// Asks a node to confirm its leadership. If the outcome is a served read, the term is a token.
+    /// Asks a node to confirm its leadership. If the ticket's outcome is a successful
+    /// `Outcome::Served`, the returned term can be used as a fencing token.
     ///
     /// # Errors
-    /// If the node refuses it or does not run.
+    /// `Some(error)` if the node refuses the call, or `None` if the node is down or paused.
     pub fn confirm_leadership(
         &mut self,
         id: NodeId,
@@ -67,7 +68,7 @@ impl Sim {
     /// Requests a membership change at a node.
     ///
     /// # Errors
-    /// If the node refuses it or does not run.
+    /// `Some(error)` if the node refuses the change, or `None` if the node is down or paused.
     pub fn change_members(
         &mut self,
         id: NodeId,
@@ -80,19 +81,20 @@ impl Sim {
         self.settled(ticket, result)
     }
 
-    /// Requests a transfer of the leadership at a node.
+    /// Asks node `id` to transfer its leadership to `to`.
     ///
     /// # Errors
-    /// If the node refuses it or does not run.
+    /// `Some(error)` if the node refuses the transfer, or `None` if the node is down or paused.
     pub fn transfer(&mut self, id: NodeId, to: NodeId) -> Result<(), Option<TransferRefused>> {
         let result = self.call(id, |shared, now| shared.transfer(now, to));
         result.ok_or(None)?.map_err(Some)
     }
 
-    /// As [`transfer`](Sim::transfer), also to a node that does not reply.
+    /// Like [`transfer`](Sim::transfer), but also accepts a target that is unresponsive or far
+    /// behind.
     ///
     /// # Errors
-    /// If the node refuses it or does not run.
+    /// `Some(error)` if the node refuses the transfer, or `None` if the node is down or paused.
     pub fn force_transfer(
         &mut self,
         id: NodeId,
@@ -102,7 +104,7 @@ impl Sim {
         result.ok_or(None)?.map_err(Some)
     }
 
-    /// Requests a snapshot at a node. `None` if the node does not run.
+    /// Asks a node to take a snapshot. Returns `None` if the node is not running.
     pub fn snapshot(&mut self, id: NodeId) -> Option<Ticket> {
         let (ticket, responder) = self.context.ticket(Outcome::Snapshot);
         let result = self.call(id, |shared, _| shared.want_snapshot(responder))?;
@@ -131,7 +133,8 @@ impl Sim {
         Ok(ticket)
     }
 
-    /// Takes the result of a call, if it has one. It can be taken once.
+    /// Removes and returns the result of a call. Returns `None` if the call is still pending, or if
+    /// its result was already taken.
     pub fn take_outcome(&mut self, ticket: Ticket) -> Option<Outcome> {
         self.outcomes.remove(&ticket)
     }
@@ -157,12 +160,12 @@ impl Sim {
         self.clients.set_servers(client, nodes);
     }
 
-    /// The clients finish their current operations and start no new ones.
+    /// Tells the clients to finish their current operations and start no new ones.
     pub fn stop_clients(&mut self) {
         self.clients.stop();
     }
 
-    /// Whether no client waits for anything.
+    /// Whether all clients have stopped and have finished their last operation.
     pub fn clients_are_idle(&self) -> bool {
         self.clients.are_idle()
     }

@@ -17,8 +17,8 @@ use super::store::SimulatedStore;
 use super::{Disk, Event, Sim, linearizable};
 
 impl Sim {
-    /// Begins a new cluster from a backup, on the disk of `first`. All machines must be down, and
-    /// have empty disks. From now on the properties judge the new cluster.
+    /// Restores `backup` onto the disk of node `first`, as the only member of a new cluster. All
+    /// machines must be down and have empty disks. The checks are reset to follow the new cluster.
     pub(super) fn restore(&mut self, backup: &Snapshot, first: NodeId, above: Term) {
         if let Err(violation) = linearizable::check(self.history()) {
             panic!("{violation}");
@@ -61,7 +61,8 @@ impl Sim {
         }
         let context = &mut self.context;
         context.checks = context.checks.after_restore(start, registry);
-        // Requests may still arrive. A reply would belong to the history that has ended.
+        // Drop the old cluster's replies that are still in flight, because they belong to the
+        // client history that has just ended. Requests in flight may still reach the new cluster.
         (context.planned).retain(|_, event| !matches!(event, Event::Answer(..)));
         self.clients.outlive_cluster(context, &state);
         context.note(Ingredient::Restore, true);
@@ -79,7 +80,8 @@ impl Sim {
     }
 }
 
-/// A disk with its identity and its files, which a simulated node does not get from its storage.
+/// Wraps a `Disk` to expose its identity and snapshot store through `Storage`, as a restore
+/// requires. `Disk` itself omits those methods, because a simulated node gets both in other ways.
 struct Folder(Disk);
 
 impl Storage for Folder {

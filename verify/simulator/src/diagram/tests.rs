@@ -68,7 +68,7 @@ fn many_servers_share_a_column() {
     assert!(diagram.contains("server 7: down\n"), "{diagram}");
 }
 
-/// A server that was silent for long still has its last events.
+/// The diagram shows a server's last events even if that server has been silent for a long time.
 #[test]
 fn old_events_are_omitted_except_the_last_of_each_server() {
     let mut recording = recording(5);

@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use biglock::Time;
 
-/// One direction of a narrow link.
+/// One direction of a link with limited bandwidth.
 #[derive(Clone, Debug)]
 pub struct NarrowLink {
     bytes_per_second: u64,
     queue: Duration,
-    /// When it has sent all that waits.
+    /// When the link will have finished sending everything in its queue.
     free: Time,
     carried: u64,
 }
 
 impl NarrowLink {
-    /// A link of this rate, which loses a message that would wait longer than `queue`.
+    /// Creates a link with this bandwidth. It drops a message whose queueing delay would exceed
+    /// `queue`.
     pub fn new(bytes_per_second: u64, queue: Duration) -> NarrowLink {
         NarrowLink {
             bytes_per_second: bytes_per_second.max(1),
@@ -26,12 +27,13 @@ impl NarrowLink {
         }
     }
 
-    /// The number of bytes that it has carried.
+    /// The total size of the messages that the link has accepted, in bytes.
     pub fn carried(&self) -> u64 {
         self.carried
     }
 
-    /// Queues a message of this size. Returns when it has left, or `None` if it is lost.
+    /// Queues a message of this size. Returns the time at which its last byte is sent, or `None` if
+    /// the queue is full and the message is dropped.
     pub(super) fn enqueue(&mut self, now: Time, bytes: u64) -> Option<Time> {
         if self.free.since(now) > self.queue {
             return None;
