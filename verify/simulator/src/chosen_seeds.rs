@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_are_a_range_or_its_end() {
+    fn seeds_parse_as_a_range_or_a_count() {
         assert_eq!(parse("100"), Some(1..=100));
         assert_eq!(parse("101-200"), Some(101..=200));
         for wrong in ["", "-", "1-", "-3", "a", "9-8"] {

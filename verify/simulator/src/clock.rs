@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_alarm_is_never_early_and_hardly_late() {
+    fn a_timer_is_never_early_and_at_most_two_nanoseconds_late() {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..10_000 {
             let start = Time::from_nanos(random.u64(..1 << 40));

@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_deletes_earlier_snapshots_and_a_start_all_others() {
+    fn a_write_deletes_older_snapshots_and_reopening_keeps_only_the_current_one() {
         let disk = Disk::default().with_files();
         let files = disk.files().unwrap();
         (1..=3).for_each(|index| files.add(at(index), "x".into()));
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failed_write_only_a_start_permits_the_next() {
+    fn after_a_failed_write_all_writes_fail_until_the_disk_is_reopened() {
         let (mut disk, outside) = (Disk::default(), Outside::claim("test"));
         let write = |disk: &mut Disk| disk.write(&outside, Batch::new(HardState::default()));
         disk.change(|disk| disk.fails = true);

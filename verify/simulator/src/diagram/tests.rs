@@ -90,7 +90,7 @@ fn old_events_are_omitted_except_the_last_of_each_server() {
 }
 
 #[test]
-fn heartbeats_and_entries_fill_one_line() {
+fn routine_events_of_the_same_kind_are_merged() {
     let mut recording = recording(2);
     let heartbeat = || What::Received(NodeId(1), Term(1), Received::Heartbeat);
     for index in 1..100 {

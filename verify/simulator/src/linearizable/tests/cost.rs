@@ -135,7 +135,7 @@ fn five_thousand_operations_of_twenty_clients_take_few_states() {
 }
 
 #[test]
-fn values_that_come_again_take_few_states() {
+fn repeated_values_take_few_states() {
     let distinct = false;
     costs_at_most(Load { distinct, ..LOAD }, 3);
 }
@@ -147,7 +147,7 @@ fn appends_take_few_states() {
 }
 
 #[test]
-fn one_register_for_all_takes_few_states() {
+fn puts_and_gets_on_a_single_key_take_few_states() {
     let (mix, keys, unknown): (&[Kind], _, _) = (&[Put, Get], 1, 20);
     costs_at_most(
         Load {
@@ -161,7 +161,7 @@ fn one_register_for_all_takes_few_states() {
 }
 
 #[test]
-fn one_key_for_all_takes_more_but_ends() {
+fn mixed_commands_on_a_single_key_take_a_bounded_number_of_states() {
     let (keys, operations) = (1, 1_000);
     costs_at_most(
         Load {

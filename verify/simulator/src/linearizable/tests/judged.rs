@@ -16,12 +16,12 @@ fn swap(expected: Option<Bytes>, new: &'static str) -> Command {
 }
 
 #[test]
-fn nothing_is_right() {
+fn an_empty_history_is_linearizable() {
     Story::default().is_right();
 }
 
 #[test]
-fn one_after_another_is_right() {
+fn a_correct_sequential_history_is_linearizable() {
     let mut story = Story::default();
     story.run(Command::get("k"), Reply::Value(None));
     story.run(put("a"), Reply::Done);
@@ -36,7 +36,7 @@ fn one_after_another_is_right() {
 }
 
 #[test]
-fn those_that_overlap_may_come_in_either_order() {
+fn concurrent_writes_may_take_effect_in_either_order() {
     for (first, last) in [("a", "b"), ("b", "a")] {
         let mut story = Story::default();
         let a = story.begin(put("a"));
@@ -98,7 +98,7 @@ fn a_compare_and_swap_that_succeeded_twice_is_wrong() {
 }
 
 #[test]
-fn a_reply_to_another_question_is_wrong() {
+fn a_reply_of_the_wrong_kind_is_rejected() {
     for reply in [Reply::Malformed, Reply::Value(None), Reply::Mismatch(None)] {
         let mut story = Story::default();
         story.run(put("a"), reply);
@@ -148,7 +148,7 @@ fn an_unknown_write_may_not_take_effect_twice() {
 }
 
 #[test]
-fn unknown_writes_that_are_alike_count_each() {
+fn identical_unknown_writes_may_each_take_effect_once() {
     let times = |reads: &'static str| {
         let mut story = Story::default();
         for _ in 0..2 {
@@ -201,7 +201,7 @@ fn a_lost_write_that_takes_effect_after_all_is_wrong() {
 }
 
 #[test]
-fn the_wrong_key_is_named_and_no_other_is_shown() {
+fn a_violation_shows_only_the_offending_key() {
     let mut story = Story::default();
     for key in ["a", "j", "l"] {
         story.run(Command::put(key, "fine"), Reply::Done);
