@@ -12,8 +12,8 @@ use criterion::{BenchmarkGroup, BenchmarkId, Criterion, SamplingMode, Throughput
 
 const IN_FLIGHT: [usize; 4] = [1, 64, 256, 1000];
 const SAMPLES: usize = 30;
-/// criterion estimates the time per command from the warm-up, which includes the start of the
-/// clusters: one or two seconds.
+/// criterion estimates the time per command from the warm-up. The warm-up must be long, because it
+/// includes starting the clusters, which takes one or two seconds.
 const WARM_UP: Duration = Duration::from_millis(4000);
 const MEASUREMENT: Duration = Duration::from_millis(1500);
 

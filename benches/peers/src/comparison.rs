@@ -13,16 +13,16 @@ pub type Start = fn() -> Box<dyn MeasuredCluster>;
 /// logs, which would fill the memory.
 const MAX_COMMANDS: u64 = 500_000;
 
-/// Runs with fewer than this many windows of commands are not samples: filling the first window and
-/// draining the last one would distort them.
+/// A run counts as a sample only if it has at least `MIN_WINDOWS × in_flight` commands. In a
+/// shorter run, the time to fill and drain the pipeline would distort the throughput.
 const MIN_WINDOWS: u64 = 8;
 
-/// A comparison ends with at least this many samples. With `--quick`, criterion may stop after a
-/// few commands; the missing samples then have at least [`MIN_COMMANDS`].
+/// The minimum number of samples in a comparison. With `--quick`, criterion may stop too early, so
+/// `Comparison::finish` takes the missing samples, each of at least [`MIN_COMMANDS`] commands.
 const MIN_SAMPLES: usize = 3;
 const MIN_COMMANDS: u64 = 2000;
 
-/// The most samples that are kept of one configuration.
+/// The maximum number of samples that one comparison keeps.
 const MAX_SAMPLES: usize = 10_000;
 
 /// A cluster that is replaced after [`MAX_COMMANDS`].
@@ -33,7 +33,7 @@ pub struct RenewedCluster {
 }
 
 impl RenewedCluster {
-    /// The clusters start with the first command.
+    /// Stores the `start` function. No cluster is started until the first call of `commit`.
     pub fn new(start: Start) -> RenewedCluster {
         RenewedCluster {
             start,
@@ -54,17 +54,17 @@ impl RenewedCluster {
     }
 }
 
-/// Another library and Biglock, with the samples of both.
+/// A cluster of another library (the *peer*), a Biglock cluster, and their throughput samples.
 pub struct Comparison {
     peer: RenewedCluster,
     biglock: RenewedCluster,
     in_flight: usize,
-    /// The commands per second of Biglock and of the peer, in each turn.
+    /// The throughput of each pair of runs, in commands per second: `(Biglock, peer)`.
     rates: Vec<(f64, f64)>,
 }
 
 impl Comparison {
-    /// The clusters start with the first command.
+    /// Creates a comparison. Neither cluster is started until the first call of `commit`.
     pub fn new(peer: Start, biglock: Start, in_flight: usize) -> Comparison {
         Comparison {
             peer: RenewedCluster::new(peer),
@@ -74,9 +74,10 @@ impl Comparison {
         }
     }
 
-    /// Commits this many commands on both, one after the other. Returns the peer's time.
+    /// Commits `commands` commands on the other library's cluster, and then on Biglock's. Returns
+    /// the time that the other library took.
     ///
-    /// A short slowdown of the machine affects both.
+    /// The two runs are back to back, so that a temporary slowdown of the machine affects both.
     pub fn commit(&mut self, commands: u64) -> Duration {
         let peer = self.peer.commit(commands, self.in_flight);
         let biglock = self.biglock.commit(commands, self.in_flight);
@@ -87,8 +88,8 @@ impl Comparison {
         peer
     }
 
-    /// Takes any missing samples, and stops both clusters. Returns the commands per second of
-    /// Biglock, with those of the peer as the reference.
+    /// Takes more samples if there are too few, and stops both clusters. Returns the median
+    /// commands per second: Biglock's in `measured`, and the other library's in `reference`.
     pub fn finish(mut self) -> Turns {
         for _ in self.rates.len()..MIN_SAMPLES {
             self.commit(self.shortest_sample().max(MIN_COMMANDS));
@@ -105,7 +106,7 @@ impl Comparison {
 mod tests {
     use super::*;
 
-    /// Each command takes so many microseconds.
+    /// A fake cluster in which each command takes the given number of microseconds.
     struct Steady(u64);
 
     impl MeasuredCluster for Steady {

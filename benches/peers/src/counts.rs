@@ -28,10 +28,12 @@ const WORKLOADS: [(Workload, usize); 4] = [
     (Workload::Commit, 12),
 ];
 
-/// The number of functions or system calls that the details list for each workload.
+/// The maximum number of functions or system calls in each table of `counts.txt`.
 const MAX_DETAILS: usize = 40;
 
-/// Prints the table and writes the details to a file. In a child process, it runs the job instead.
+/// Prints the table of counts, and writes a breakdown by function and system call to `counts.txt`.
+/// The benchmark re-executes itself for each measurement; in such a child process, this function
+/// only runs the requested workload.
 ///
 /// # Panics
 /// If `scratch` can't be written.
@@ -101,7 +103,8 @@ pub fn main(scratch: &Path) -> ExitCode {
     exit_status(failed)
 }
 
-/// A table of the names whose counts differ most, in either direction.
+/// Formats a table of the functions, system calls or other events whose counts differ most between
+/// the two libraries, in either direction.
 fn largest_differences([peer, biglock]: &[Profile; 2]) -> String {
     let mut difference = biglock.clone();
     difference.add_scaled(peer, -1.0);

@@ -15,7 +15,8 @@ use biglock_benches::support::stopwatch::now;
 use crate::biglock::{bare_socket, small};
 use crate::raft_rs::elections::Elections;
 
-/// No turn of a row begins after this time, so a slow disk only costs samples.
+/// The time limit for measuring one table row. Sampling stops after it, so a slow disk results in
+/// fewer samples instead of a very long run.
 const ROW_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs one election. Returns the time until a majority knows the leader, or why it was invalid.
@@ -24,24 +25,26 @@ type Contestant<'a> = &'a mut dyn FnMut() -> Result<Duration, Rejected>;
 /// The median times until a majority knows the leader, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionTimes {
-    /// The lower bound, without a write.
+    /// The lower bound on election latency, which counts only messages and no disk write.
     pub floor: f64,
-    /// All messages between bare sockets, with Biglock's hand-offs between threads.
+    /// The time to exchange an election's messages over bare sockets, without any Raft logic but
+    /// with the same hand-offs between threads as in Biglock.
     pub hand_offs: f64,
-    /// Biglock, with raft-rs as the reference.
+    /// The latencies of Biglock (`measured`) and raft-rs (`reference`).
     pub turns: Turns,
-    /// The invalid elections of raft-rs, and those of Biglock.
+    /// The numbers of elections that were discarded as invalid: `[raft-rs, Biglock]`.
     pub rejected: [usize; 2],
 }
 
 impl ElectionTimes {
-    /// Runs up to this many turns, each with a valid election of each kind.
+    /// Takes up to `elections` samples each of Biglock, raft-rs and the two bare-socket baselines,
+    /// alternating between the four.
     ///
     /// # Errors
     /// If too many elections are invalid.
     ///
     /// # Panics
-    /// If a message of a lower bound is lost.
+    /// If a bare-socket baseline loses a datagram.
     pub fn measure(
         nodes: usize,
         pre_vote: bool,
@@ -70,9 +73,11 @@ impl ElectionTimes {
     }
 }
 
-/// Elections in memory, with pre-vote: of the small node, of `Node` on a bare socket, and of `Node`
-/// on `UdpTransport`. The reference of each is raft-rs. Also returns the invalid elections of
-/// raft-rs, and those of the others.
+/// Compares three variants of Biglock with raft-rs, to show what each layer adds to the latency of
+/// an in-memory election with pre-vote. The variants are `SmallNode`, `Node` on a bare socket, and
+/// `Node` on `UdpTransport`.
+///
+/// Also returns the numbers of invalid elections: `[raft-rs, all three variants together]`.
 pub(crate) fn layers(
     nodes: usize,
     elections: usize,
@@ -116,7 +121,8 @@ fn over_udp(nodes: usize, pre_vote: bool, store: Store) -> Setup {
     }
 }
 
-/// The elections of a cluster, which a new one replaces after each invalid election.
+/// Starts a cluster, and returns a closure that times one election on it. After an invalid
+/// election, the closure replaces the cluster with a new one.
 fn renewed<M: Member>(
     start: impl Fn() -> Cluster<M>,
 ) -> impl FnMut() -> Result<Duration, Rejected> {
@@ -131,8 +137,12 @@ fn campaigned_again() -> Rejected {
     Rejected("raft-rs had to campaign again".into())
 }
 
-/// The times of each contestant in up to this many turns whose elections were all valid, and the
-/// number of its invalid elections. Fails if most turns are invalid, or all within `limit`.
+/// Runs the contestants in turns of one election each, until there are `turns` samples or the time
+/// `limit` has passed. If any election is invalid, its whole turn is discarded. Returns each
+/// contestant's latencies in nanoseconds, and its number of invalid elections.
+///
+/// Fails if invalid elections outnumber valid turns by `MAX_REJECTED`, or if no turn was valid
+/// within `limit`.
 fn in_turns<const N: usize>(
     contestants: [Contestant<'_>; N],
     turns: usize,
@@ -142,7 +152,8 @@ fn in_turns<const N: usize>(
     let mut order = Vec::from_iter(0..N);
     let (mut random, begin) = (fastrand::Rng::with_seed(1), now());
     loop {
-        // Each election leaves caches and scheduler in a state that affects the next one.
+        // Randomise the order to avoid bias, because each election affects the next through the CPU
+        // caches and the scheduler.
         random.shuffle(&mut order);
         let mut turn = [const { Ok(Duration::ZERO) }; N];
         for &index in &order {

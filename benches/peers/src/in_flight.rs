@@ -11,7 +11,7 @@ pub struct Window {
 }
 
 impl Window {
-    /// For the commands with these numbers, at most `in_flight` at a time.
+    /// Creates a sliding window over the command `numbers`, with at most `in_flight` outstanding.
     pub fn new(numbers: Range<u64>, in_flight: usize) -> Window {
         Window {
             next: numbers.start,
@@ -21,7 +21,7 @@ impl Window {
         }
     }
 
-    /// The commands that may be proposed now.
+    /// Returns the numbers of the commands that may be proposed now, and marks them as in flight.
     pub fn open(&mut self) -> Range<u64> {
         let until = self.end.min(self.replied + self.in_flight);
         let open = self.next..until;
@@ -29,7 +29,7 @@ impl Window {
         open
     }
 
-    /// Records a reply. Replies arrive in the order of the proposals, because the leader stays.
+    /// Records a reply. Replies arrive in proposal order, because the leader never changes.
     ///
     /// # Panics
     /// If this is not the reply to the oldest command in flight.

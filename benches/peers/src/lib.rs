@@ -21,12 +21,12 @@ use std::time::Duration;
 /// The number of nodes in each cluster.
 pub const NODES: u64 = 3;
 
-/// A command: its number, counted from the start of the cluster, and padding. State machines reply
-/// with the number.
+/// A benchmark command: an 8-byte sequence number, which starts at 0 in each cluster, and 8 bytes
+/// of padding. The state machine's reply contains the same sequence number.
 pub type Command = [u8; 16];
 
-/// The minimum election timeout. Two clusters compete for the CPU, and no leader may be replaced
-/// because of that.
+/// The minimum election timeout. It is long because the two compared clusters compete for the CPU,
+/// and the resulting delays must not trigger an election.
 pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// The heartbeat interval.
@@ -54,10 +54,10 @@ pub fn command(number: u64) -> Command {
     command
 }
 
-/// The number of a command, which is the reply to it.
+/// Extracts a command's sequence number, which is also the expected reply.
 ///
 /// # Panics
-/// If it does not have 16 bytes.
+/// If `command` is not 16 bytes long.
 pub fn number(command: &[u8]) -> u64 {
     let (number, padding) = command.split_first_chunk().expect("8 bytes");
     assert_eq!(padding.len(), 8, "a command of 16 bytes");

@@ -1,16 +1,17 @@
 //! Keeps command lines from earlier releases working: the `goals` target, and filters that name
 //! openraft 0.9.
 
-/// The note for the user of that target.
+/// The notice that is printed when a user runs the retired `goals` target.
 pub const GOALS: &str = "The target `goals` is retired: running `cargo bench --bench raft_rs`.";
 
-/// The note for the user of such a filter.
+/// The notice that is printed when a benchmark filter names openraft 0.9.
 pub const OPENRAFT: &str = "openraft 0.9 is retired from these benchmarks: running openraft 0.10.";
 
-/// How a regular expression writes the retired version.
+/// The ways in which a benchmark filter, which is a regular expression, may spell version 0.9.
 const VERSIONS: [&str; 3] = ["0.9", r"0\.9", "0.(9|10)"];
 
-/// The ends of those options of criterion whose value may contain `0.9` as well.
+/// Suffixes of the criterion options whose value may contain `0.9`, as in `--confidence-level 0.9`.
+/// Such a value must not be mistaken for a benchmark filter.
 const OPTIONS: [&str; 7] = [
     "-b",
     "-s",
@@ -21,7 +22,8 @@ const OPTIONS: [&str; 7] = [
     "-time",
 ];
 
-/// The filter in this command line with the new version, if it names the retired one.
+/// If the command line has a benchmark filter that names openraft 0.9, returns that filter with the
+/// version replaced by 0.10.
 pub fn filter(command_line: &[String]) -> Option<String> {
     command_line.windows(2).find_map(|pair| {
         let (before, word) = (&pair[0], &pair[1]);

@@ -61,10 +61,12 @@ struct Arguments {
     bench: bool,
 }
 
-/// Measures and prints the rows that the command line selects. The data are under `scratch`.
+/// Runs the workloads that the command line selects, and prints a table row for each. The nodes'
+/// data directories are created under `scratch`.
 ///
 /// # Errors
-/// If a filter selects nothing. After the table, if a cluster, a node or a call has failed.
+/// If a filter matches no workload, or if a cluster, a node or a client call fails. After such a
+/// failure, the remaining workloads still run before the error is returned.
 pub fn run(scratch: &Path) -> Result<()> {
     let arguments = Arguments::parse();
     let rows = rows::select(&arguments.rows)?;
@@ -79,7 +81,8 @@ pub fn run(scratch: &Path) -> Result<()> {
     let (program, network) = match arguments.inside {
         Some(program) => (program, Network::of_namespaces()?),
         None => {
-            // A namespace reaches no registry, and may not show the limit.
+            // Build the binary and print `rmem_max` before entering a network namespace. Inside
+            // one, cargo cannot reach the crate registry, and the sysctl may not be visible.
             let program = arguments.program.map_or_else(program::build, Ok)?;
             report::buffer_limit();
             let why = network::restart_inside(&program);
@@ -120,7 +123,8 @@ pub fn run(scratch: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The figures of each store.
+/// Runs the workload `row` on the stores alternately, `turns` times each. Returns one combined
+/// result per store.
 fn in_turns(
     stores: &[Store],
     row: Row,
@@ -149,7 +153,8 @@ fn find_etcd() -> Result<Store> {
     Err("etcd needs `--features etcd`".into())
 }
 
-/// The usual limit of open files is too low for 5,000 clients. If it stays, they report that.
+/// Raises the limit on open files, which is usually too low for 5,000 client sockets. A failure is
+/// ignored here, because the clients report an error if they cannot open their sockets.
 fn allow_many_sockets() {
     let mut limit = getrlimit(Resource::Nofile);
     let wanted = limit.maximum.unwrap_or(u64::MAX).min(10_000);

@@ -21,11 +21,12 @@ use crate::{biglock, raft_rs};
 /// The number of elections in each row.
 const ELECTIONS: usize = 1000;
 
-/// Each library commits so many commands in each of so many turns.
+/// A throughput row has `TURNS` runs per library. With one command in flight, each run commits
+/// `COMMANDS` commands.
 const COMMANDS: u64 = 2000;
 const TURNS: usize = 40;
 
-/// The name of a transport, and the clusters of raft-rs and of Biglock on it.
+/// A transport's name, and the functions that start a raft-rs and a Biglock cluster on it.
 const THREADS: (&str, Start, Start) = (
     "threads",
     || Box::new(raft_rs::threads::Threads::start()),
@@ -86,7 +87,8 @@ pub fn elections_and_floors(scratch: &Path) -> ExitCode {
     exit_status(failed)
 }
 
-/// The figures of a row. If it has failed, prints why, and counts it.
+/// Returns the result of a row's measurement. If the measurement failed, prints the reason in place
+/// of the row, increments `failed`, and returns `None`.
 fn or_note<T>(
     row: Result<T, Rejected>,
     table: &Table,
@@ -100,7 +102,8 @@ fn or_note<T>(
     row.ok()
 }
 
-/// Prints a line below a row that has invalid elections, or fewer samples than its title says.
+/// Prints a note below a row if some elections were invalid, or if there are fewer samples than the
+/// table's title states.
 fn note_lost_samples(&Turns { count, .. }: &Turns, [raft_rs, biglock]: [usize; 2]) {
     if raft_rs + biglock > 0 || count < sample_count(ELECTIONS) {
         println!(
@@ -168,7 +171,8 @@ fn elections(table: &Table, scratch: &Path, failed: &mut usize) -> Vec<Turns> {
     rows
 }
 
-/// Splits the difference to raft-rs with two contestants in between.
+/// Prints a breakdown of the difference in election latency between Biglock and raft-rs, by also
+/// measuring two simplified nodes: `SmallNode`, and `Node` on a bare socket.
 fn split(scratch: &Path, failed: &mut usize) -> Vec<Turns> {
     let (count, mut rows) = (sample_count(ELECTIONS), Vec::new());
     let table = Table::new("", 7)
@@ -209,8 +213,9 @@ fn many_in_flight(table: &Table) -> [Turns; 2] {
     [64, 1000].map(|in_flight| udp_commit_row(table, biglock, in_flight))
 }
 
-/// raft-rs keeps its large datagrams here. Limiting it to 1,200 bytes would favour Biglock, whose
-/// fragments on loopback have up to 32,000 bytes even by default.
+/// Compares throughput with Biglock's `max_datagram` at its default of 1,200 bytes. raft-rs still
+/// uses 60,000-byte datagrams. Limiting raft-rs too would favour Biglock, which on loopback sends
+/// large messages in fragments of up to 32,000 bytes even by default.
 fn with_default_datagrams(table: &Table) -> [Turns; 3] {
     println!("\nCOMMITS as above over UDP, with Biglock's default max_datagram; raft-rs unchanged");
     println!("{}", table.heading());
@@ -259,7 +264,7 @@ fn rate_cells(rates: &Turns) -> [String; 4] {
     ]
 }
 
-/// The comparison of the throughput with one library under one load.
+/// The throughput of Biglock and one other library under one workload.
 #[derive(Clone, Debug)]
 pub struct ThroughputRow {
     /// The transport.
@@ -272,7 +277,8 @@ pub struct ThroughputRow {
     pub rates: Turns,
 }
 
-/// Prints the table of the target `throughput`, which ran under this load.
+/// Prints the table of the `throughput` target. `load` describes how busy the machine was during
+/// the run, and may add a warning.
 pub fn throughput(rows: &[ThroughputRow], load: Load) {
     let table = Table::new("wire", 7)
         .text("library", 13)

@@ -9,10 +9,10 @@ use std::thread::{Builder, JoinHandle};
 use biglock::{Inbox, Message, NodeId, Outside, Transport, TransportError, codec};
 use parking_lot::Mutex;
 
-/// Elections have no longer messages.
+/// The buffer size in bytes. This transport is used only for elections, whose messages all fit.
 const MAX_DATAGRAM: usize = 2048;
 
-/// Sockets on loopback for the nodes from 1 on, and their addresses.
+/// Binds one loopback socket per node. Returns the sockets, and their addresses by node ID.
 pub(super) fn bind(nodes: usize) -> (Vec<UdpSocket>, BTreeMap<NodeId, SocketAddr>) {
     let bind = |_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
     let sockets: Vec<UdpSocket> = (0..nodes).map(bind).collect();

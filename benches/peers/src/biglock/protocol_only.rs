@@ -11,10 +11,11 @@ use crate::in_flight::Window;
 use crate::stopwatch::now;
 use crate::{MeasuredCluster, NODES, command, number};
 
-/// The same limit as for raft-rs. Messages within a process may be large.
+/// The payload limit of a message in bytes, the same as for raft-rs. It can be large, because the
+/// messages never leave the process.
 const MAX_MESSAGE: usize = 1 << 20;
 
-/// The nodes' time stands still, so no deadline fires.
+/// The context for every protocol step. Its time never advances, so no timeout fires.
 const AT: StepContext = StepContext {
     now: Time::ZERO,
     random: 0,
@@ -50,7 +51,7 @@ impl ProtocolOnly {
 
     fn elect(&mut self) {
         let mut ballot = Some(self.nodes[0].campaign(AT));
-        // Pre-vote, then the vote.
+        // The loop runs once for the pre-vote and once for the real vote.
         while let Some(carried) = ballot {
             self.settle(|_| ());
             assert_eq!(self.nodes[0].standing(), Some(Verdict::Won));
@@ -70,9 +71,10 @@ impl ProtocolOnly {
         }
     }
 
-    /// Writes, sends and applies what a node has ready.
+    /// Handles a node's pending writes, outgoing messages and committed entries.
     ///
-    /// The node's own log is the only copy, as with raft-rs, so a write is just confirmed.
+    /// As in the raft-rs benchmark, there is no storage besides the node's in-memory log, so each
+    /// write is reported as complete without storing anything.
     fn work(&mut self, id: u64, applied: &mut impl FnMut(&[u8])) {
         let raft = &mut self.nodes[id as usize - 1];
         // The leader sends entries before its own write is durable.

@@ -13,7 +13,8 @@ use biglock_small::{Error, SmallNode, State, Udp};
 
 use super::bare_socket::bind;
 
-/// Starts small nodes, which are always in memory and on UDP.
+/// Starts a cluster of `SmallNode`s. They always keep their state in memory and use UDP, whichever
+/// storage and transport `setup` names.
 pub fn cluster(setup: Setup) -> Cluster<Running> {
     let progress = Arc::new(Progress::new(setup.nodes));
     let (sockets, addresses) = bind(setup.nodes);
@@ -30,7 +31,7 @@ pub fn cluster(setup: Setup) -> Cluster<Running> {
     Cluster::of(nodes, setup, progress)
 }
 
-/// The state of the example, with pre-vote if the others have it.
+/// The initial state of a `SmallNode`, with pre-vote enabled or disabled according to `setup`.
 fn state(id: NodeId, setup: Setup) -> State {
     let mut state = State::new(id, setup.nodes as u64);
     let mut settings = state.raft.settings().clone();

@@ -12,10 +12,11 @@ use tempfile::TempDir;
 
 use super::job::{Job, MARK, Reading, Report};
 
-/// The end of the error about a tool that is not installed.
+/// The suffix of the error message for a tool that is not installed. Such an error does not fail
+/// the benchmark.
 pub(super) const ABSENT: &str = "is not in the PATH";
 
-/// Counts by name: of functions, of system calls, or of the kinds of an event.
+/// A count broken down by function, by system call, or by kind of allocation or context switch.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Profile(BTreeMap<String, f64>);
 
@@ -46,7 +47,7 @@ impl Profile {
     }
 }
 
-/// A column of the table.
+/// A quantity to count. Each has a column in the printed table.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Counter {
     Instructions,
@@ -72,7 +73,8 @@ impl Counter {
         }
     }
 
-    /// The counts per operation of this job, and the number of its invalid rounds.
+    /// Runs `job` in a child process. Returns the counts per election or commit, and the number of
+    /// rounds that were discarded because their election was invalid.
     pub(super) fn count(self, job: &Job, scratch: &Path) -> Result<(Profile, usize), String> {
         let folder = TempDir::new_in(scratch).map_err(|why| format!("{scratch:?}: {why}"))?;
         let report = run(self.command(job)?.current_dir(&folder))?;
@@ -101,7 +103,8 @@ impl Counter {
         Ok((per_operation(&intervals, &report.operations)?, invalid))
     }
 
-    /// This program with the job, under the tool if the counter needs one.
+    /// Builds the command that re-executes this benchmark to run `job`, under valgrind or strace if
+    /// this counter needs such a tool.
     fn command(self, job: &Job) -> Result<Command, String> {
         let program = env::current_exe().map_err(|why| format!("this program is gone: {why}"))?;
         let mut command = match self {
@@ -145,8 +148,9 @@ fn run(command: &mut Command) -> Result<Report, String> {
     })
 }
 
-/// The mean of the middle half of the valid rounds, each without its idle interval. A stall of the
-/// machine moves work into another interval, so the other rounds are left out.
+/// Computes the counts per operation: `(work interval - idle interval) / operations` for each valid
+/// round, and then the interquartile mean of the rounds. The highest and lowest quarters are
+/// dropped because a stall of the machine can shift work into the wrong interval.
 fn per_operation(intervals: &[Profile], operations: &[u64]) -> Result<Profile, String> {
     if intervals.len() != 3 * operations.len() {
         return Err(format!("the tool did not see each call of {MARK}"));
@@ -174,7 +178,8 @@ fn per_operation(intervals: &[Profile], operations: &[u64]) -> Result<Profile, S
     Ok(mean)
 }
 
-/// The intervals of a counter that the child reads itself.
+/// Converts the child process's cumulative readings of allocations or context switches into counts
+/// per interval, by subtracting consecutive readings.
 fn differences(report: &Report, kinds: [&str; 2], read: fn(&Reading) -> [f64; 2]) -> Vec<Profile> {
     let mut previous = Reading::default();
     let interval = |mark: &Reading| {
@@ -188,14 +193,15 @@ fn differences(report: &Report, kinds: [&str; 2], read: fn(&Reading) -> [f64; 2]
     report.marks.iter().map(interval).collect()
 }
 
-/// The instructions in each function itself, from an uncompressed dump of callgrind.
+/// Parses an uncompressed callgrind dump into each function's instruction count, excluding callees.
 fn instructions(dump: &str) -> Profile {
     let (mut profile, mut function, mut lines) = (Profile::default(), "", dump.lines());
     while let Some(line) = lines.next() {
         if let Some(name) = line.strip_prefix("fn=") {
             function = name;
         } else if line.starts_with("calls=") {
-            // The next line has the cost of the callee, which also has its own lines.
+            // Skip the next line, which holds the callee's cost. That cost is already counted in
+            // the callee's own `fn=` section.
             lines.next();
         } else if line.starts_with(|first: char| first.is_ascii_digit()) {
             let cost = line.split(' ').nth(1).and_then(|cost| cost.parse().ok());
@@ -205,8 +211,9 @@ fn instructions(dump: &str) -> Profile {
     profile
 }
 
-/// The intervals in a log of `strace -f`. A call counts when it returns, and its error is a part of
-/// its name.
+/// Counts the system calls in a log of `strace -f`, with one profile for each interval that a
+/// `MARK` call ends. A call belongs to the interval in which it returns. Failed calls are counted
+/// separately, under names such as `recvfrom: EAGAIN`.
 fn system_calls(log: &str) -> Vec<Profile> {
     let (mut intervals, mut interval) = (Vec::new(), Profile::default());
     let mut unfinished = BTreeMap::new();
@@ -234,7 +241,7 @@ fn system_calls(log: &str) -> Vec<Profile> {
     intervals
 }
 
-/// `None` for the line of a signal or an exit.
+/// The name of the system call in a line of strace, or `None` if the line reports a signal or exit.
 fn call_name(text: &str) -> Option<&str> {
     match text.split_once('(')? {
         ("futex", arguments) if arguments.contains("FUTEX_WAIT") => Some("futex wait"),

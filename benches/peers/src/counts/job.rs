@@ -24,16 +24,17 @@ use stats_alloc::INSTRUMENTED_SYSTEM;
 
 use crate::{MeasuredCluster, biglock, raft_rs};
 
-/// The function of the C library, and the system call, that ends an interval.
+/// The call that marks the end of a counted interval. callgrind sees it as a libc function, and
+/// strace as a system call of the same name.
 pub(super) const MARK: &str = "getrusage";
 
-/// The first argument of a child. The second is its job.
+/// The first command-line argument of a child process. The second argument is its `Job` as JSON.
 const CHILD: &str = "child_process";
 
-/// Long enough for all threads to finish their work, also under valgrind.
+/// The pause at the end of each interval. It lets all threads finish, even under valgrind.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The commits of a round.
+/// The number of commits in one round of the commit workload.
 const COMMITS: u64 = 250;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -44,9 +45,9 @@ pub(super) enum Library {
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Workload {
-    /// With pre-vote, one in each round.
+    /// One election with pre-vote per round.
     Election { nodes: usize },
-    /// With three nodes and one command in flight.
+    /// Commits on three nodes, with one command in flight.
     Commit,
 }
 
@@ -69,18 +70,18 @@ pub(super) struct Job {
 /// What a child prints, as JSON.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Report {
-    /// The counters of the process at each mark.
+    /// The process's cumulative counters at the end of each interval.
     pub(super) marks: Vec<Reading>,
-    /// The operations of each round. An invalid election has none.
+    /// The number of elections or commits in each round; 0 if the round's election was invalid.
     pub(super) operations: Vec<u64>,
 }
 
 /// The counts of all threads since the start of the process.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Reading {
-    /// New blocks, and resized ones.
+    /// The numbers of allocations and of reallocations.
     pub(super) allocations: [f64; 2],
-    /// Voluntary and involuntary ones.
+    /// The numbers of voluntary and of involuntary context switches.
     pub(super) context_switches: [f64; 2],
 }
 
@@ -99,7 +100,7 @@ impl Job {
 
     /// Runs the rounds, and prints the report.
     pub(super) fn run(&self, scratch: &Path) {
-        // No mark may allocate.
+        // Preallocate `marks`, so that recording a reading does not add to the allocation count.
         let mut report = Report {
             marks: Vec::with_capacity(3 * self.rounds),
             operations: Vec::new(),
@@ -129,12 +130,13 @@ impl Job {
 
     fn raft_rs_elections(&self, setup: Setup, scratch: &Path, report: &mut Report) {
         let mut cluster = raft_rs::elections::Elections::start(setup, scratch);
-        // Each node leads once, which fills its buffers.
+        // Warm up: let each node lead once, so that its buffers are already allocated.
         for _ in 0..setup.nodes {
             cluster.elect();
         }
         for _ in 0..self.rounds {
-            // The timeout is that of Biglock, because the tools slow both.
+            // Use the same long timeout as for Biglock, because valgrind and strace slow down both
+            // libraries.
             let begin = report.round(|| cluster.campaign(ROUND_TIMEOUT));
             report.operations.push(begin.is_some().into());
         }
@@ -143,7 +145,8 @@ impl Job {
     fn biglock_elections(&self, setup: Setup, scratch: &Path, report: &mut Report) {
         let warm_cluster = || {
             let mut cluster = Cluster::start(setup, scratch);
-            // As above. After an invalid election, the next round fails and starts a new cluster.
+            // Warm up: let each node lead once. An invalid election can be ignored here, because
+            // the next measured round then fails too, and replaces the cluster.
             let _ = (0..setup.nodes).try_for_each(|_| cluster.elect().map(drop));
             cluster
         };

@@ -48,7 +48,7 @@ impl openraft::RaftTypeConfig for Types {
     type ErrorSource = openraft::AnyError;
 }
 
-/// A command. openraft requires `Display`.
+/// Wraps a benchmark command to implement `Display`, which openraft requires.
 #[derive(Clone, Copy, Debug)]
 pub struct Command(crate::Command);
 
@@ -158,7 +158,8 @@ async fn start() -> Vec<Handle> {
     nodes
 }
 
-/// The error of every snapshot operation: [`SnapshotPolicy::Never`] rules them out.
+/// The error that the snapshot methods return. With [`SnapshotPolicy::Never`], openraft should
+/// never call them.
 fn no_snapshots() -> io::Error {
     io::Error::other("this benchmark takes no snapshots")
 }

@@ -19,7 +19,8 @@ impl Disk {
         Disk { storage }
     }
 
-    /// Writes term, vote and entries with one sync. The entries of elections are empty.
+    /// Writes the term, the vote and the entries with one fsync. The entries are stored as no-ops,
+    /// because an election appends only the new leader's empty entry.
     pub(super) fn write(&mut self, state: &eraftpb::HardState, entries: &[eraftpb::Entry]) {
         let mut batch = Batch::new(HardState {
             term: Term(state.term),

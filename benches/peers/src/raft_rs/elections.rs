@@ -1,7 +1,8 @@
 //! Elections of raft-rs over UDP on loopback, with a thread and a socket per node.
 //!
-//! The nodes have no clock: a datagram makes one of them campaign. So no other deadline and no
-//! heartbeat can interfere, as in the elections of `biglock-benches`.
+//! The nodes are never ticked. Instead, the benchmark sends a datagram that tells one node to
+//! campaign. As in Biglock's own election benchmark, no timeout or heartbeat can then interfere
+//! with the measured election.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
@@ -20,13 +21,14 @@ use super::disk::Disk;
 use super::udp::{END, MESSAGES, Wire, messages};
 use crate::REPLY_TIMEOUT;
 
-/// The kind of the datagram that starts an election. The others are those of the throughput.
+/// The first byte of a datagram that tells a node to campaign. The `udp` module defines the other
+/// datagram kinds.
 const CAMPAIGN: u8 = 3;
 
-/// The most bytes of entries in a message. Elections need few.
+/// The maximum size of the entries in one message, in bytes. Elections stay far below it.
 const MAX_MESSAGE: u64 = 50_000;
 
-/// The shortest time after which a campaign is considered lost. It doubles with each attempt.
+/// The minimum time to wait for a leader before campaigning again. Each retry doubles the wait.
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The threads of the nodes, and the addresses of their sockets.
@@ -38,7 +40,8 @@ pub struct Elections {
     candidate: usize,
     /// The term of the latest election.
     term: u64,
-    /// How long its last attempt took. On a slow disk, the next campaign needs as long.
+    /// The duration of the latest successful campaign. The next campaign's timeout is scaled from
+    /// it, to allow for a slow disk.
     took: Duration,
     _folder: TempDir,
 }
@@ -46,7 +49,8 @@ pub struct Elections {
 /// When the nodes learned of the current leader.
 struct Progress {
     known: Vec<AtomicU64>,
-    /// The latest term whose leader each node knows, once its writes for that are finished.
+    /// For each node, the latest term in which it knows the leader. A node updates its entry only
+    /// after finishing the disk writes of the step in which it learned of that leader.
     terms: Vec<AtomicU64>,
     waiter: Thread,
 }
@@ -62,8 +66,9 @@ impl Progress {
 }
 
 impl Elections {
-    /// Starts the nodes, with their files in a new directory under `scratch`. The calling thread is
-    /// the one that calls [`elect`](Elections::elect).
+    /// Starts the nodes, with their files in a new directory under `scratch`. Call
+    /// [`elect`](Elections::elect) on the same thread, because that is the thread which the nodes
+    /// unpark when an election is complete.
     ///
     /// # Panics
     /// If a socket or thread can't be created.
@@ -84,7 +89,8 @@ impl Elections {
         let run = |(index, socket)| {
             let mut node = Node::with(index as u64 + 1, nodes as u64, MAX_MESSAGE, |config| {
                 config.pre_vote = pre_vote;
-                // Without a clock, a voter would refuse its vote as long as it knows a leader.
+                // With check-quorum, a voter ignores candidates until the old leader's lease
+                // expires. These nodes are never ticked, so the lease would never expire.
                 config.check_quorum = false;
             });
             let disk = || Disk::create(setup.store, folder.path(), index);
@@ -114,9 +120,9 @@ impl Elections {
         }
     }
 
-    /// Runs one election, then pauses. Returns the time until a majority of the nodes, counting the
-    /// leader, knows the leader. `None` if the candidate had to start again: a late message of the
-    /// former leader ends a pre-vote.
+    /// Runs one election, then pauses. Returns the time until a majority, including the leader,
+    /// knows the new leader. Returns `None` if the candidate had to campaign again, which happens
+    /// when a late message from the old leader aborts its pre-vote.
     ///
     /// # Panics
     /// If the nodes do not agree on a leader in time.
@@ -129,8 +135,8 @@ impl Elections {
         Some(known[known.len() / 2].since(begin?))
     }
 
-    /// The election of [`elect`](Elections::elect) alone, until all nodes know the leader. Returns
-    /// when it began, or `None` if it was repeated after `timeout`.
+    /// Makes the next node campaign, and waits until all nodes know the new leader. Returns the
+    /// election's start time, or `None` if the first attempt exceeded `timeout` and was retried.
     pub(crate) fn campaign(&mut self, mut timeout: Duration) -> Option<Moment> {
         self.candidate = (self.candidate + 1) % self.members.len();
         let first = now();
@@ -145,7 +151,7 @@ impl Elections {
         (begin == first).then_some(begin)
     }
 
-    /// Starts a campaign. Returns whether all nodes know the leader soon.
+    /// Starts a campaign. Returns whether all nodes learned of a new leader within `timeout`.
     fn attempt(&mut self, begin: Moment, timeout: Duration) -> bool {
         self.send(self.candidate, CAMPAIGN);
         while now().since(begin) < timeout {
@@ -199,7 +205,8 @@ impl Member {
                 Some((&CAMPAIGN, _)) => self.node.campaign(),
                 _ => return,
             }
-            // As in Biglock, a node knows the leader before it writes the leader's first entry.
+            // Take the timestamp before `work` writes the new leader's first entry to disk, because
+            // Biglock's election latency excludes that write too.
             let has_learned = self.note_leader();
             let wire = &mut self.wire;
             self.node.work(|messages| wire.send(&messages), |_| ());

@@ -23,10 +23,11 @@ pub const LEADER: u64 = 1;
 /// The interval of raft-rs's logical clock.
 const TICK: std::time::Duration = std::time::Duration::from_millis(10);
 
-/// One node with its log in memory. Its state machine is the callback of [`work`](Node::work).
+/// One raft-rs node with an in-memory log. It has no state machine: [`work`](Node::work) passes the
+/// committed commands to a callback instead.
 struct Node {
     raft: RawNode<MemStorage>,
-    /// Where a durable node also writes.
+    /// The on-disk copy of the log and the hard state, if the node is durable.
     disk: Option<Disk>,
 }
 
@@ -36,7 +37,7 @@ impl Node {
         Node::with(id, NODES, max_message, |_| ())
     }
 
-    /// The same in a cluster of this size, with changed settings.
+    /// Like `new`, but for a cluster of size `nodes`, and lets `change` adjust the configuration.
     fn with(id: u64, nodes: u64, max_message: u64, change: impl FnOnce(&mut Config)) -> Node {
         let ticks = |time: std::time::Duration| (time.as_millis() / TICK.as_millis()) as usize;
         let mut config = Config {
@@ -47,8 +48,8 @@ impl Node {
             max_inflight_msgs: 256,
             check_quorum: true,
             pre_vote: true,
-            // It merges messages beyond any size limit. Here the commands of a step are one
-            // proposal, so they are one message anyway.
+            // `batch_append` would merge messages without respecting any size limit. It is not
+            // needed here, because `propose` already batches its commands into one message.
             batch_append: false,
             // Followers receive the commit index with the next append or heartbeat, as in Biglock.
             skip_bcast_commit: true,
@@ -93,7 +94,8 @@ impl Node {
         self.raft.step(message).expect("a message of a member");
     }
 
-    /// Sends, writes and applies what is ready. Calls `applied` for each command.
+    /// Processes each pending `Ready`: sends its messages, stores its entries, and calls `applied`
+    /// for each committed command.
     fn work(&mut self, mut send: impl FnMut(Vec<Message>), mut applied: impl FnMut(&[u8])) {
         let mut apply = |entries: Vec<Entry>| {
             // A new leader's first entry is empty.

@@ -10,7 +10,7 @@ use crate::in_flight::Window;
 use crate::stopwatch::now;
 use crate::{MeasuredCluster, NODES, command, number};
 
-/// Messages within a process may be large.
+/// The payload limit of a message in bytes. It can be large, because messages stay in the process.
 const MAX_MESSAGE: u64 = 1 << 20;
 
 /// The three nodes, and the messages between them.

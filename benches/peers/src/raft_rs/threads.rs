@@ -11,10 +11,10 @@ use crate::in_flight::Window;
 use crate::stopwatch::now;
 use crate::{Command, MeasuredCluster, NODES, REPLY_TIMEOUT, command, number};
 
-/// Messages within a process may be large.
+/// The payload limit of a message in bytes. It can be large, because messages stay in the process.
 const MAX_MESSAGE: u64 = 1 << 20;
 
-/// The most inputs that a node takes before it handles the ready state.
+/// The maximum number of inputs that a node reads from its channel before it processes a `Ready`.
 const MAX_INPUTS: usize = 1024;
 
 enum Input {
@@ -102,7 +102,7 @@ struct Member {
     node: Node,
     peers: Vec<Sender<Input>>,
     inbox: Receiver<Input>,
-    /// The commands of this step.
+    /// The commands received in this iteration of the node's loop, to be proposed as one batch.
     proposals: Vec<Command>,
     reply: Sender<Vec<u64>>,
     /// The leader sends here once, when it is elected.
@@ -163,7 +163,7 @@ impl Member {
         self.node.work(
             |messages| {
                 let mut messages = messages.into_iter().peekable();
-                // Consecutive messages to the same node are one input.
+                // Batch consecutive messages to the same node into one channel send.
                 while let Some(first) = messages.next() {
                     let to = first.to;
                     let mut together = vec![first];

@@ -22,13 +22,14 @@ use crate::{MeasuredCluster, NODES, REPLY_TIMEOUT, command, number};
 /// The largest datagram, slightly below UDP's limit.
 const MAX_DATAGRAM: usize = 60_000;
 
-/// The most bytes of entries in one message. With all headers it still fits a datagram.
+/// The maximum size of the entries in one message, in bytes. It leaves enough of `MAX_DATAGRAM` for
+/// all headers.
 const MAX_MESSAGE: u64 = 50_000;
 
-/// The receive buffer of a socket. A thousand commands in flight do not fill it.
+/// The size of a socket's receive buffer in bytes, large enough for 1,000 commands in flight.
 const RECEIVE_BUFFER: usize = 8 << 20;
 
-/// The most datagrams that a node takes before it handles the ready state.
+/// The maximum number of datagrams that a node receives before it processes a `Ready`.
 const MAX_DATAGRAMS: usize = 64;
 
 // The first byte of a datagram is its kind.
@@ -122,7 +123,7 @@ impl Drop for Udp {
     }
 }
 
-/// The messages in a datagram, which follow its kind.
+/// Decodes the Raft messages in a datagram. `bytes` excludes the first byte, the datagram's kind.
 pub(super) fn messages(bytes: &[u8]) -> impl Iterator<Item = Message> {
     let mut messages = CodedInputStream::from_bytes(bytes);
     std::iter::from_fn(move || {
@@ -135,7 +136,7 @@ pub(super) fn messages(bytes: &[u8]) -> impl Iterator<Item = Message> {
 fn socket() -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     socket.set_read_timeout(Some(TICK))?;
-    // With the necessary privileges this exceeds the system's limit.
+    // Try `SO_RCVBUFFORCE` first, which can exceed `net.core.rmem_max` but needs privileges.
     if sockopt::set_socket_recv_buffer_size_force(&socket, RECEIVE_BUFFER).is_err() {
         sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER)?;
     }
@@ -261,7 +262,8 @@ impl Wire {
     fn flush(&mut self, to: usize) {
         let datagram = &mut self.outgoing[to];
         if !datagram.is_empty() {
-            // raft-rs repeats lost messages. An error here is a bug of this benchmark.
+            // raft-rs would recover from a failed send by retransmitting. Panic anyway, because a
+            // send error means that this benchmark has a bug.
             let sent = self.socket.send_to(datagram, self.members[to]);
             sent.expect("a socket that sends");
             datagram.clear();

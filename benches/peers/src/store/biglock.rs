@@ -83,14 +83,15 @@ impl Clients for Threads {
         })
     }
 
-    /// The clients find the leader themselves, as those of a user do.
+    /// Ignores the leader argument: each `KvClient` finds the leader itself, as in an application.
     fn run(&self, count: usize, _: usize, requests: Arc<Requests>) -> Result<Vec<Call>> {
         let mut config = ClientConfig::new(CLUSTER, (1..).map(NodeId).zip(self.servers.clone()));
         config.timeout = REPLY_TIMEOUT;
         config.keys = self.keys.clone();
         let clients = (0..count).map(|_| Ok(KvClient::connect(config.clone())?));
         let clients = clients.collect::<Result<Vec<KvClient>>>()?;
-        // Otherwise the first clients would delay the start of the last.
+        // The clients wait on `started` until all threads are spawned. Otherwise, the load from the
+        // first clients would delay spawning the rest.
         let (started, requests) = (&OnceLock::new(), &*requests);
         thread::scope(|scope| {
             let spawn = |client| {

@@ -10,17 +10,18 @@ use bytes::Bytes;
 use super::Result;
 use super::rows::{Operation, Row};
 
-/// The number of different values. A store may skip a write of the value that it has.
+/// The number of distinct values that clients write. The values vary because a store could skip a
+/// write that does not change the key's value.
 const VALUES: usize = 1 << 16;
 
-/// The source of the requests of all clients. Its time begins with the first request.
+/// Generates the requests for all clients of one run. The run's clock starts at the first request.
 pub(super) struct Requests {
     row: Row,
     time: Duration,
     begin: OnceLock<Moment>,
-    /// The next key, if each is used once. Otherwise keys are random.
+    /// The next key, when writing every key once to fill the store. If `None`, keys are random.
     next_key: Option<AtomicUsize>,
-    /// Each value is a part of these bytes.
+    /// Random bytes. Each written value is a slice of them at a random offset.
     random: Bytes,
 }
 
@@ -29,7 +30,7 @@ pub(super) enum Request {
     Get(String),
 }
 
-/// A call that has ended. Its times count from the first request.
+/// A finished client call. `begin` and `end` are relative to the first request of the run.
 pub(super) struct Call {
     pub(super) begin: Duration,
     pub(super) end: Duration,
@@ -37,7 +38,7 @@ pub(super) struct Call {
 }
 
 impl Requests {
-    /// The load of a row, for this time.
+    /// Generates requests of the workload `row` until `time` has passed.
     pub(super) fn of(row: Row, time: Duration) -> Requests {
         let random = (0..row.bytes + VALUES).map(|_| fastrand::u8(..));
         Requests {
@@ -49,7 +50,7 @@ impl Requests {
         }
     }
 
-    /// One write of each key of a row, within this time.
+    /// Generates one write for each key of the workload `row`, but stops early once `time` is up.
     pub(super) fn filling(mut row: Row, time: Duration) -> Requests {
         row.operation = Operation::Put;
         Requests {
@@ -58,7 +59,7 @@ impl Requests {
         }
     }
 
-    /// The next request with its time. `None` at the end.
+    /// Returns the next request and its start time, or `None` when the run is over.
     pub(super) fn next(&self) -> Option<(Request, Duration)> {
         let number = match &self.next_key {
             Some(next) => next.fetch_add(1, Ordering::Relaxed),
@@ -73,7 +74,8 @@ impl Requests {
         (number < self.row.keys && begin < self.time).then_some((request, begin))
     }
 
-    /// Ends a call. `reply` has the length of the value that it returned, if any.
+    /// Records a call's end time and checks its result. For a read that found its key, `reply`
+    /// holds the length of the value.
     pub(super) fn finish(&self, begin: Duration, reply: Result<Option<usize>>) -> Call {
         let end = self.elapsed();
         let expected = (self.row.operation == Operation::Get).then_some(self.row.bytes);

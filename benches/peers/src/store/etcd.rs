@@ -19,10 +19,12 @@ use super::rows::Row;
 use super::turn::{Clients, Cluster, Store, View};
 use crate::REPLY_TIMEOUT;
 
-/// The largest quota that etcd recommends, in bytes. A fast disk fills the default within a turn.
+/// etcd's storage quota in bytes, set to the recommended maximum. On a fast disk, a single run
+/// would exceed the default quota.
 const QUOTA: u64 = 8 << 30;
 
-/// The calls on a connection share system calls, but one task reads all their replies.
+/// How many clients share a gRPC connection. Sharing saves system calls, but a single task reads
+/// all replies on a connection, and would become a bottleneck with too many clients.
 const CLIENTS_PER_CONNECTION: usize = 64;
 const MIN_CONNECTIONS: usize = 2;
 
@@ -35,7 +37,8 @@ pub(super) fn store(program: PathBuf) -> Store {
     }
 }
 
-/// etcd runs without TLS, also beside Biglock with keys.
+/// Starts an etcd cluster. It never uses TLS, even for the workload in which Biglock authenticates
+/// its datagrams.
 fn start(program: &Path, site: &Site<'_>, _: Row) -> Result<Cluster> {
     let ports = Ports::reserve(2 * nodes::COUNT)?;
     let (peers, servers) = ports.addresses().split_at(nodes::COUNT);

@@ -23,8 +23,9 @@ pub(super) struct Figures {
 }
 
 impl Figures {
-    /// The rate counts the calls that end within `measured`. The latencies also count those that
-    /// end later: otherwise a client that starves would not show.
+    /// Summarises the calls of one run. Throughput counts only the calls that end within
+    /// `measured`. Latency also includes the calls that end later, so that a starved client shows
+    /// up in the results.
     pub(super) fn of_calls(calls: &[Call], measured: Range<Duration>) -> Figures {
         let mut errors = calls.iter().filter_map(|call| call.error.as_ref());
         let counts = |call: &&Call| call.error.is_none() && call.end >= measured.start;
@@ -46,7 +47,8 @@ impl Figures {
         self.calls > 0 && self.errors == 0
     }
 
-    /// The turn with the median rate, with the errors, terms and peak memory of all turns.
+    /// Combines several runs. Throughput and latency come from the run with the median throughput.
+    /// Errors and new terms are summed over all runs, and memory is the highest peak.
     pub(super) fn of_turns(mut turns: Vec<Figures>) -> Figures {
         turns.sort_by(|one, other| one.rate.total_cmp(&other.rate));
         Figures {

@@ -17,12 +17,13 @@ const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 100);
 
 pub(super) enum Network {
     Loopback,
-    /// That of each node.
+    /// One network namespace per node.
     Namespaces(Vec<Namespace>),
 }
 
-/// Replaces this process by the same one in a network namespace of its own, with `--inside` and the
-/// program to measure. Returns only if the system does not permit that, with the reason.
+/// Re-executes this benchmark in a new network namespace, adding the arguments `--inside PROGRAM`.
+/// Like `exec`, it returns only on failure, for example if the system forbids namespaces. The
+/// returned string says why.
 pub(super) fn restart_inside(program: &Path) -> String {
     let unshare = || {
         let mut command = Command::new("unshare");
@@ -49,7 +50,8 @@ pub(super) fn restart_inside(program: &Path) -> String {
 }
 
 impl Network {
-    /// Creates the namespaces. This thread, and those that it starts, move to that of the clients.
+    /// Creates a network namespace for each node and one for the clients. The calling thread enters
+    /// the clients' namespace, so the threads that it spawns later run there too.
     pub(super) fn of_namespaces() -> Result<Network> {
         let clients = Namespace::create(|_| Ok(()))?;
         clients.configure(&format!(
@@ -77,7 +79,8 @@ impl Network {
         machines.map(Network::Namespaces)
     }
 
-    /// The address of each node, with the port that is reserved for it on loopback.
+    /// Returns each node's address on this network, reusing the port of the node's `reserved`
+    /// loopback address.
     pub(super) fn addresses(&self, reserved: &[SocketAddr]) -> Vec<SocketAddr> {
         let address = |(node, at): (usize, &SocketAddr)| match self {
             Network::Loopback => *at,

@@ -14,24 +14,25 @@ use super::shares::in_own_session;
 
 pub(super) const COUNT: usize = crate::NODES as usize;
 
-/// Where all clusters run, and keep their files.
+/// The environment that all measured clusters run in.
 pub(super) struct Site<'a> {
     pub(super) network: Network,
     pub(super) scratch: &'a Path,
-    /// Whether each node gets a [share](super::shares) of the processors.
+    /// Whether each node gets its own [share](super::shares) of CPU time.
     pub(super) has_shares: bool,
 }
 
 /// Dropping this ends the processes, and then removes their files.
 pub(super) struct Nodes {
-    /// Each with the file of its standard error.
+    /// Each node's process, and the path of the file that captures its standard error.
     processes: Vec<(Process, PathBuf)>,
     folder: TempDir,
     _ports: Ports,
 }
 
 impl Nodes {
-    /// `command` gets the number of a node, counted from 0, and its data folder.
+    /// Starts one process per node. `command` builds a node's command line from its zero-based
+    /// index and its data directory.
     pub(super) fn start(
         site: &Site<'_>,
         ports: Ports,
@@ -55,7 +56,7 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Fails if a node has ended.
+    /// Fails if a node's process has exited.
     pub(super) fn check(&mut self) -> Result<()> {
         for (process, log) in &mut self.processes {
             if let Some(status) = process.ended() {
@@ -67,7 +68,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// The highest resident memory that a node has had, in bytes. It needs Linux.
+    /// The highest peak resident set size (RSS) of any node, in bytes. Available only on Linux.
     pub(super) fn peak_memory(&self) -> Option<u64> {
         let peak = |(process, _): &(Process, _)| {
             let status = fs::read_to_string(format!("/proc/{}/status", process.id())).ok()?;

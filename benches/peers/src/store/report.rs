@@ -20,7 +20,8 @@ fn table() -> Table {
         .numbers(["ratio"], 6)
 }
 
-/// Prints the limit of a socket's receive buffer, on Linux. Rows with many clients depend on it.
+/// Prints Linux's limit on the size of a socket's receive buffer, because that limit affects the
+/// results with many clients.
 pub(super) fn buffer_limit() {
     if let Ok(limit) = std::fs::read_to_string("/proc/sys/net/core/rmem_max") {
         println!("net.core.rmem_max: {} bytes", limit.trim());
@@ -49,7 +50,8 @@ pub(super) fn heading(
         program, clients, ..
     } in stores
     {
-        // Cargo runs a benchmark in another folder than the user's.
+        // Print the absolute path. A relative path could mislead, because cargo runs a benchmark in
+        // the package's directory, not in the user's working directory.
         let path = program.canonicalize().unwrap_or_else(|_| program.clone());
         println!("{} ({})", program::release(program)?, path.display());
         println!("    {clients}");
@@ -63,7 +65,7 @@ pub(super) fn heading(
 pub(super) fn row(row: Row, stores: &[Store], figures: &[Figures]) {
     let millis = |nanos: Option<f64>| number(nanos.map(|nanos| nanos / 1e6), 2);
     let peer = figures.get(1).filter(|peer| peer.rate > 0.0);
-    // Only the first line has them.
+    // The label and the ratio appear only on the first store's line; `mem::take` then empties them.
     let mut label = row.to_string();
     let mut over_peer = ratio(peer.map(|peer| figures[0].rate / peer.rate));
     for (store, figures) in stores.iter().zip(figures) {

@@ -17,11 +17,12 @@ pub(super) struct Row {
     pub(super) bytes: usize,
     pub(super) keys: usize,
     pub(super) clients: usize,
-    /// Whether Biglock has a key file.
+    /// Whether Biglock runs with a key file, and so authenticates every datagram.
     pub(super) is_authenticated: bool,
 }
 
-/// Operation, bytes, keys, and the clients of each row.
+/// The workloads, as `(operation, value size, number of keys, client counts)`. Each client count
+/// becomes one row of the table.
 const LOADS: [(Operation, usize, usize, &[usize]); 6] = [
     (Operation::Put, 256, 10_000, &[1, 16, 256, 1000, 5000]),
     (Operation::Get, 256, 10_000, &[1, 256]),
@@ -31,7 +32,8 @@ const LOADS: [(Operation, usize, usize, &[usize]); 6] = [
     (Operation::Get, 200_000, 20, &[8, 200, 1000]),
 ];
 
-/// Each fragment has its own hash, so long values show the cost.
+/// The workload that measures the cost of authentication. It writes large values, because each
+/// fragment of a large message needs its own MAC.
 const AUTHENTICATED: Row = Row {
     operation: Operation::Put,
     bytes: 100_000,
@@ -40,8 +42,8 @@ const AUTHENTICATED: Row = Row {
     is_authenticated: true,
 };
 
-/// The rows that a filter names, or whose names begin with its whole parts. All if there is no
-/// filter.
+/// Returns the rows that match any filter, or all rows if there are no filters. A filter matches
+/// whole leading components of a row's name: `put/256` selects `put/256/16`, but `put/2` does not.
 pub(super) fn select(filters: &[String]) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for (operation, bytes, keys, clients) in LOADS {
@@ -66,7 +68,7 @@ pub(super) fn select(filters: &[String]) -> Result<Vec<Row>> {
 impl Row {
     fn matches(self, filter: &str) -> bool {
         let (name, filter) = (self.to_string(), filter.trim_end_matches('/'));
-        // The name of a row without a key file does not also select the row with one.
+        // `put/100000/8` is a row's full name, so it must not also select `put/100000/8/keys`.
         let rest = name.strip_prefix(filter).filter(|rest| *rest != "/keys");
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }

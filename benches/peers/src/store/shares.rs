@@ -8,26 +8,30 @@ use std::process::Command;
 
 use super::{Result, program};
 
-/// The signals of a terminal do not reach another session. So the kernel kills the process when
-/// the thread that has started it ends. Both tools replace themselves, so its id stays the same.
+/// Wraps `command` so that it runs in a new Unix session.
+///
+/// Ctrl-C does not reach another session, so `--pdeathsig` makes the kernel kill the process when
+/// the thread that spawned it exits. Both `setpriv` and `setsid` call `exec` without forking, so
+/// the spawned child's PID is the node's PID.
 pub(super) fn in_own_session(command: &Command) -> Command {
     let mut wrapped = Command::new("setpriv");
     wrapped.args(["--pdeathsig", "KILL", "setsid"]);
     wrapped.arg(command.get_program()).args(command.get_args());
-    // Other variables could configure a node.
+    // Pass on only `PATH`, because other environment variables could change a node's settings.
     wrapped
         .env_clear()
         .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     wrapped
 }
 
-/// Fails with the reason if a session would get no share on this system.
+/// Checks that this system gives each Unix session its own CPU share. If not, the error says why.
 pub(super) fn check() -> Result<()> {
     check_scheduler(|file| fs::read_to_string(file).ok())?;
     program::output(&mut in_own_session(&Command::new("true"))).map(drop)
 }
 
-/// `read` returns the text of a file, if that exists.
+/// Checks that autogroup scheduling is enabled, and that no CPU cgroup overrides it. `read` returns
+/// a file's contents, or `None` if the file does not exist.
 pub(super) fn check_scheduler(read: impl Fn(&Path) -> Option<String>) -> Result<()> {
     let setting = read("/proc/sys/kernel/sched_autogroup_enabled".as_ref());
     if setting.is_none_or(|text| text.trim() != "1") {
@@ -38,7 +42,8 @@ pub(super) fn check_scheduler(read: impl Fn(&Path) -> Option<String>) -> Result<
     };
     let groups = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
     let schedules = |line: &str| match Vec::from_iter(line.splitn(3, ':'))[..] {
-        // In version 2, each group with that controller has a weight, except the real root.
+        // In cgroup v2, a `cpu.weight` file shows that a group uses the CPU controller. The host's
+        // root group has no such file, but a group that a container sees as its root can have one.
         [_, "", group] => Path::new(group).ancestors().any(has_weight),
         [_, controllers, group] => group != "/" && controllers.split(',').any(|it| it == "cpu"),
         _ => false,

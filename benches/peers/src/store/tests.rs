@@ -71,7 +71,8 @@ fn a_p99_needs_a_hundred_calls_and_a_success_needs_one() {
 
 #[test]
 fn sessions_get_shares_only_outside_a_control_group_for_processors() {
-    // The setting, the groups of the process, and a file of the control groups.
+    // Each case has the contents of `sched_autogroup_enabled` and `/proc/self/cgroup`, the only
+    // file that exists under `/sys/fs/cgroup`, and the expected result.
     for (setting, groups, file, has_shares) in [
         ("1\n", "0::/a/b", "c/cpu.weight", true),
         ("0\n", "0::/a/b", "c/cpu.weight", false),

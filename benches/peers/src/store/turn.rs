@@ -13,7 +13,7 @@ use super::figures::Figures;
 use super::nodes::{self, Nodes, Site};
 use super::rows::{Operation, Row};
 
-/// The limit for an election, and for writing the keys of a row of reads.
+/// The timeout for electing a leader, and for writing all keys before a read workload.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 const FILLING_CLIENTS: usize = 32;
@@ -21,7 +21,7 @@ const FILLING_CLIENTS: usize = 32;
 pub(super) struct Store {
     pub(super) name: &'static str,
     pub(super) program: PathBuf,
-    /// A sentence about its clients.
+    /// A sentence that describes this store's clients, printed above the table.
     pub(super) clients: String,
     pub(super) start: fn(program: &Path, &Site<'_>, Row) -> Result<Cluster>,
 }
@@ -31,12 +31,12 @@ pub(super) struct Cluster {
     pub(super) nodes: Nodes,
 }
 
-/// The way to reach a cluster. Nodes count from 0.
+/// The client side of a Biglock or etcd cluster. Nodes are identified by a zero-based index.
 pub(super) trait Clients {
-    /// Asks a node. Fails if it knows no leader.
+    /// Queries a node's term and role. Fails if the node knows no leader.
     fn view(&self, node: usize) -> Result<View>;
 
-    /// Runs so many clients, each with one call at a time, until the requests end.
+    /// Runs `count` clients, each making one call at a time, until `requests` is exhausted.
     fn run(&self, count: usize, leader: usize, requests: Arc<Requests>) -> Result<Vec<Call>>;
 }
 
@@ -45,9 +45,10 @@ pub(super) struct View {
     pub(super) is_leader: bool,
 }
 
-/// Measures for `time`, after a quarter as long in which clients open connections and sessions.
+/// Starts a cluster and measures the workload `row` for `time`. A warm-up of `time / 4` comes
+/// first, in which the clients open their connections and sessions.
 pub(super) fn measure(store: &Store, row: Row, time: Duration, site: &Site<'_>) -> Result<Figures> {
-    // The disk must not still work for the turn before.
+    // Flush the previous run's dirty pages, so that their writeback does not slow down this run.
     rustix::fs::sync();
     let mut cluster = (store.start)(&store.program, site, row)?;
     if row.operation == Operation::Get {
