@@ -20,7 +20,7 @@ the runs, and print which tests were running.
 pub struct Arguments {
     /// How often to run each test.
     pub runs: u64,
-    /// A part of the names of the tests.
+    /// Selects the tests whose names contain this string.
     pub filter: String,
     /// Options for `cargo test`.
     pub cargo: Vec<String>,

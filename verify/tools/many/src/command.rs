@@ -77,8 +77,8 @@ fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     })
 }
 
-/// Writes the output of a failed run to a file beside the folder of the test programs, which `cargo
-/// clean` deletes.
+/// Saves the output of a failed run, and returns the file's path. The file is in a directory such
+/// as `target/debug/failed`, so `cargo clean` deletes it.
 fn keep(test: &Test, run: u64, output: &[u8]) -> io::Result<PathBuf> {
     let folder = test.program.parent().and_then(Path::parent);
     let folder = folder.unwrap_or(Path::new("")).join("failed");
@@ -87,7 +87,7 @@ fn keep(test: &Test, run: u64, output: &[u8]) -> io::Result<PathBuf> {
     fs::write(&file, output).map(|()| file)
 }
 
-/// Reports the signals that end this program.
+/// Spawns a thread that forwards termination signals to `events`.
 fn listen(events: Sender<Event>) -> Result<(), String> {
     let failed = |why| format!("cannot install the signal handlers: {why}");
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP, SIGQUIT]).map_err(failed)?;

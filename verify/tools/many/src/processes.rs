@@ -21,8 +21,8 @@ struct Running {
 }
 
 impl Processes {
-    /// Runs a command to its end. Standard output and standard error go to `output`. `None` if
-    /// [`kill`](Processes::kill) was called before.
+    /// Runs `command` to completion, with standard output and standard error redirected to
+    /// `output`. Returns `None` without running it if [`kill`](Processes::kill) was called before.
     ///
     /// # Errors
     /// If the command cannot start.
@@ -42,7 +42,7 @@ impl Processes {
         if running.ended {
             return Ok(None);
         }
-        // With the lock held, so that `kill` misses no process.
+        // Spawn while holding the lock, so that a concurrent `kill` cannot miss the new process.
         let mut child = command.spawn()?;
         let group = Pid::from_child(&child);
         running.groups.push((group, name.into(), Instant::now()));

@@ -10,18 +10,18 @@ use crate::arguments::Arguments;
 /// A test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Test {
-    /// The directory of its package, in which it runs.
+    /// The directory of the test's package, which is the test's working directory.
     pub folder: PathBuf,
-    /// The program that contains it.
+    /// The path of the test binary.
     pub program: PathBuf,
-    /// Its name, with its modules.
+    /// The test's full name, including its module path.
     pub name: String,
 }
 
-/// Compiles, and returns the tests with the filter in their names.
+/// Builds the test binaries, and returns the tests whose names contain the filter.
 ///
 /// # Errors
-/// If cargo fails, or if there is no such test.
+/// If cargo fails, or if no test matches.
 pub fn find(arguments: &Arguments) -> Result<Vec<Test>, String> {
     let programs = compile(&arguments.cargo)?;
     let mut all = Vec::new();
@@ -38,7 +38,7 @@ pub fn find(arguments: &Arguments) -> Result<Vec<Test>, String> {
     let fits = |test: &&Test| test.name.contains(&arguments.filter);
     let found: Vec<Test> = all.iter().filter(fits).cloned().collect();
     if found.is_empty() {
-        // Most users type a name without its modules.
+        // Most users omit the module path, so look for suggestions among the bare names too.
         let full = all.iter().map(|test| test.name.as_str());
         let names: Vec<&str> = full
             .flat_map(|name| [name.rsplit("::").next().unwrap_or(name), name])
@@ -51,7 +51,7 @@ pub fn find(arguments: &Arguments) -> Result<Vec<Test>, String> {
     Ok(found)
 }
 
-/// The options of `cargo test` that select packages, and those that select programs.
+/// The options of `cargo test` that select packages, and those that select targets.
 const PACKAGES: [&str; 5] = ["-p", "--package", "--workspace", "--all", "--manifest-path"];
 const TARGETS: [&str; 8] = [
     "--lib",
@@ -64,9 +64,9 @@ const TARGETS: [&str; 8] = [
     "--all-targets",
 ];
 
-/// Compiles the test programs. Returns each with the folder of its package.
+/// Builds the test binaries. Returns `(package directory, binary path)` for each.
 fn compile(options: &[String]) -> Result<Vec<(PathBuf, PathBuf)>, String> {
-    // Both `-p biglock` and `-pbiglock`, `--test lab` and `--test=lab`.
+    // Whether the user passed any option in `all`, even in the form `-pbiglock` or `--test=lab`.
     let selects = |all: &[&str]| {
         options.iter().any(|option| {
             let name = option.split('=').next().unwrap_or(option);
@@ -99,7 +99,8 @@ fn compile(options: &[String]) -> Result<Vec<(PathBuf, PathBuf)>, String> {
     Ok(messages.lines().filter_map(test_program).collect())
 }
 
-/// The package folder and the path of a test program, from a message of cargo about it.
+/// If this JSON message from cargo announces a test binary, returns the package's directory and the
+/// binary's path.
 fn test_program(message: &str) -> Option<(PathBuf, PathBuf)> {
     let (_, profile) = message.split_once("\"profile\":{")?;
     let (profile, _) = profile.split_once('}')?;
@@ -111,22 +112,22 @@ fn test_program(message: &str) -> Option<(PathBuf, PathBuf)> {
     Some((manifest.parent()?.into(), program))
 }
 
-/// The value of a field, if it is a text. A parser for JSON would double the time to compile this
-/// program.
+/// Extracts a string field from a JSON message. It does not use a JSON library, because that
+/// dependency would double this tool's compile time.
 fn text(message: &str, field: &str) -> Option<String> {
     let (_, rest) = message.split_once(&format!("\"{field}\":\""))?;
     let (mut text, mut rest) = (String::new(), rest.chars());
     loop {
         match rest.next()? {
             '"' => return Some(text),
-            // A path has no other escapes than these of a quote and of a backslash.
+            // Assumes that the only escape sequences in a path are `\"` and `\\`.
             '\\' => text.push(rest.next()?),
             other => text.push(other),
         }
     }
 }
 
-/// The tests of a program.
+/// Lists the names of the tests in a test binary.
 fn names(program: &Path) -> Result<Vec<String>, String> {
     let output = Command::new(program)
         .args(["--list", "--format", "terse"])

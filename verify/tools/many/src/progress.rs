@@ -3,7 +3,8 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-/// How often the line changes on a terminal. Elsewhere each change is a new line.
+/// The interval between progress updates on a terminal, and in a file or pipe. The second is
+/// longer, because there each update adds a line instead of overwriting the previous one.
 const TERMINAL: Duration = Duration::from_millis(500);
 const FILE: Duration = Duration::from_secs(10);
 
@@ -17,7 +18,7 @@ pub struct Progress {
 
 #[allow(clippy::disallowed_methods, reason = "it shows real time")]
 impl Progress {
-    /// The progress before the first of `all` runs.
+    /// Starts tracking progress towards a total of `all` runs.
     pub fn new(all: u64) -> Progress {
         let now = Instant::now();
         Progress {
@@ -28,7 +29,7 @@ impl Progress {
         }
     }
 
-    /// Shows how many runs have passed, if the line is old enough.
+    /// Shows how many runs have passed, unless the previous update was too recent.
     pub fn show(&mut self, passed: u64) {
         let pause = if self.terminal { TERMINAL } else { FILE };
         if self.shown.elapsed() < pause {
@@ -36,7 +37,7 @@ impl Progress {
         }
         self.shown = Instant::now();
         let line = line(passed, self.all, self.start.elapsed());
-        // If standard error is closed, the runs continue.
+        // Ignore write errors, so that the tests keep running if standard error is closed.
         let _ = if self.terminal {
             write!(io::stderr(), "\r\x1b[K{line}")
         } else {

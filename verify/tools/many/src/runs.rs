@@ -11,26 +11,26 @@ use std::time::Duration;
 use crate::processes::Processes;
 use crate::programs::Test;
 
-/// What the threads report.
+/// What the worker threads and the signal thread report to the main thread.
 pub enum Event {
-    /// A run of this test has passed.
+    /// A run of the test with this index has passed.
     Passed(usize),
-    /// A run of this test has failed: its number, and its output.
+    /// A run has failed. Holds the test's index, the run's number and the output.
     Failed(usize, u64, Vec<u8>),
     /// A test cannot run.
     Error(String),
-    /// A signal ends this program.
+    /// This process has received the termination signal with this number.
     Interrupted(i32),
 }
 
 /// How the runs ended.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// This many runs passed, which are all.
+    /// All runs passed. Holds their total number.
     Passed(u64),
     /// A test failed.
     Failed {
-        /// The test.
+        /// The index of the failed test.
         test: usize,
         /// The number of the failed run, from 1.
         run: u64,
@@ -75,7 +75,7 @@ pub fn repeat(
             if number >= all {
                 return;
             }
-            // Each test runs once before the first one runs again.
+            // Round-robin: start every test once before repeating any of them.
             let test = usize::try_from(number % tests.len() as u64).unwrap_or(0);
             let run = number / tests.len() as u64 + 1;
             let event = match run_once(&processes, &tests[test], run, &output) {
@@ -142,9 +142,10 @@ fn run_once(
     command
         .args(["--exact", &test.name])
         .current_dir(&test.folder)
-        // As `cargo test` does. It now has the folder of this program.
+        // Set this as `cargo test` would. The inherited value points to this tool's own package.
         .env("CARGO_MANIFEST_DIR", &test.folder);
-    // The lab suite runs in a simulator: with the same seed, each run would be the same.
+    // The simulator's tests are deterministic, so give each run a different seed, unless the user
+    // has chosen the seeds.
     let chosen = |name| std::env::var_os(name).is_some();
     if !chosen("BIGLOCK_SEED") && !chosen("BIGLOCK_SEEDS") {
         command.env("BIGLOCK_SEED", run.to_string());
@@ -154,8 +155,8 @@ fn run_once(
     Ok(status.map(|status| status.success()))
 }
 
-/// A folder for the output of the tests. A file, unlike a pipe, does not wait for processes that a
-/// test leaves behind.
+/// A temporary directory for the tests' output. The output goes to files, because reading a pipe to
+/// its end would block as long as any process that a test left behind keeps the pipe open.
 struct Folder(PathBuf);
 
 impl Folder {

@@ -10,22 +10,24 @@ const PREFIXES: [&str; 11] = [
     "$", "!", "do", "else", "env", "exec", "if", "nohup", "sudo", "then", "time",
 ];
 
-/// One call of a program.
+/// A shell command found on a Markdown page.
 #[derive(Debug)]
 pub struct Command {
-    /// The line on which it begins, from 1.
+    /// The 1-based number of the line on which the command begins.
     pub line: usize,
     /// The program and its arguments, without redirections.
     pub words: Vec<String>,
-    /// Whether it stands in backticks, not in a block.
+    /// Whether the command is in inline code rather than a fenced block.
     pub is_inline: bool,
-    /// The argument of the latest `cd` in its block.
+    /// The directory named by the last `cd` before this command in the same code block.
     pub folder: Option<String>,
 }
 
 impl Command {
-    /// The words after `prefix`, if the command begins with it. Optional words and `...` are left
-    /// out, and each placeholder in `samples` is replaced, also on either side of a `=`.
+    /// Returns the words after `prefix`, or `None` if the command does not begin with `prefix`.
+    ///
+    /// Drops `...` and optional arguments in square brackets. `samples` maps placeholders to
+    /// example values, which are also substituted on both sides of a `=`, as in `ID=ADDR`.
     pub fn arguments(&self, prefix: &str, samples: &[(&str, &str)]) -> Option<Vec<String>> {
         let mut words = self.words.iter().map(String::as_str);
         let mut prefix = prefix.split(' ');
@@ -47,7 +49,8 @@ impl Command {
         Some(replaced.collect())
     }
 
-    /// Accepts the error of a parser if it only misses something that a sentence may leave out.
+    /// Ignores the clap error `why` if it only reports a missing argument or value in inline code,
+    /// because prose often quotes an incomplete command. Returns any other error unchanged.
     pub(crate) fn excuse(&self, why: String) -> Result<(), String> {
         let missing = ["a value is required", "arguments were not provided"];
         let is_excused = self.is_inline && missing.iter().any(|text| why.contains(text));
@@ -55,20 +58,22 @@ impl Command {
     }
 }
 
-/// Whether the reader replaces this word, such as `NAME`. The id `K2` is no placeholder.
+/// Whether `word` is an uppercase placeholder, such as `NAME`. A word with a digit, such as the
+/// planted bug ID `K2`, is not a placeholder.
 pub fn is_placeholder(word: &str) -> bool {
     let is_part = |c: char| c.is_ascii_uppercase() || c == '-' || c == '_';
     word.starts_with(|c: char| c.is_ascii_uppercase()) && word.chars().all(is_part)
 }
 
-/// The variables that a page has set so far.
+/// A parser for one page's shell commands, which remembers the variables assigned so far.
 #[derive(Debug, Default)]
 pub(crate) struct Shell {
     variables: BTreeMap<String, String>,
 }
 
 impl Shell {
-    /// The commands in backticks. Most such text is no command, and may have single quotes.
+    /// Parses inline code as shell commands. Most inline code is not really a command, so an
+    /// unmatched quote gives an empty result instead of an error.
     pub(crate) fn inline(&mut self, line: usize, text: &str) -> Vec<Command> {
         let mut commands = self.block(line, text).unwrap_or_default();
         for command in &mut commands {
@@ -77,7 +82,8 @@ impl Shell {
         commands
     }
 
-    /// The commands of a block that begins on this line. The error is a line with an open quote.
+    /// Parses the commands of a code block that begins on line `first`. If a line has an unmatched
+    /// quote, returns that line's number as the error.
     pub(crate) fn block(&mut self, first: usize, text: &str) -> Result<Vec<Command>, usize> {
         let (mut commands, mut folder) = (Vec::new(), None);
         let mut lines = (first..).zip(text.lines());
@@ -104,13 +110,14 @@ impl Shell {
         Ok(commands)
     }
 
-    /// Removes what precedes the program, and replaces the variables that are known.
+    /// Strips the words before the program's name, such as `sudo` or a variable assignment, and
+    /// expands the variables that the page has assigned.
     fn evaluate(&mut self, words: Vec<String>) -> Vec<String> {
         let mut rest = words.as_slice();
         loop {
             rest = match rest {
                 [taskset, _, _, rest @ ..] if taskset == "taskset" => rest,
-                // The second is a pattern of `case`.
+                // A word that ends in `)` is a pattern of a shell `case` statement.
                 [word, rest @ ..] if PREFIXES.contains(&&**word) || word.ends_with(')') => rest,
                 [word, rest @ ..] if word.contains('=') => {
                     let (name, value) = word.split_once('=').unwrap_or_default();
@@ -122,7 +129,7 @@ impl Shell {
         }
         let value = |word| self.variables.get(word).unwrap_or(word).clone();
         let mut words: Vec<String> = rest.iter().map(value).collect();
-        // A built or an installed program, such as `target/release/biglock`.
+        // Reduce a binary's path, such as `target/release/biglock`, to its file name.
         if let Some(program) = words.first_mut()
             && (program.starts_with("target/") || program.starts_with('/'))
         {

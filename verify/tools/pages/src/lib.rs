@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 pub use command::{Command, is_placeholder};
 pub use page::{Mention, Page};
 
-/// The hidden names that belong to the repository. Editors and file managers leave others.
+/// The dotfiles and dot directories that belong to the repository. All others are skipped, because
+/// editors and file managers create their own.
 const HIDDEN: [&str; 5] = [".cargo", ".ci", ".config", ".gitattributes", ".gitignore"];
 
 /// The top-level directories to search. A clone may have others, such as the output of
@@ -25,17 +26,18 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
-/// The text of the file with this path from the root, with LF also in a checkout with CRLF.
+/// Reads a file, given its path relative to the repository root, and converts CRLF to LF.
 ///
 /// # Panics
-/// If it cannot be read.
+/// If the file cannot be read.
 pub fn read(path: &str) -> String {
     let text = fs::read_to_string(root().join(path));
     let text = text.unwrap_or_else(|why| panic!("{path}: {why}"));
     text.replace("\r\n", "\n")
 }
 
-/// Every file and folder of the repository, by its path from the root, with `/` on every system.
+/// Lists every file and directory of the repository. The paths are relative to the repository root,
+/// and use `/` as the separator on every platform.
 fn paths() -> Vec<String> {
     let (mut paths, mut folders) = (Vec::new(), vec![String::new()]);
     while let Some(folder) = folders.pop() {
@@ -64,7 +66,7 @@ pub fn all() -> Vec<Page> {
     paths.map(|path| Page::parse(&path, &read(&path))).collect()
 }
 
-/// What a check has found.
+/// The result of a documentation check: how many items it examined, and the errors that it found.
 #[derive(Debug, Default)]
 pub struct Findings {
     checked: usize,
@@ -72,7 +74,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Checks commands. `check` returns `None` for one that does not concern it.
+    /// Runs `check` on every command in `pages`. `check` returns `None` to skip a command.
     pub fn of_commands(
         pages: &[Page],
         check: impl Fn(&Command) -> Option<Result<(), String>>,
@@ -90,17 +92,18 @@ impl Findings {
         findings
     }
 
-    /// Records the result of one item in a file.
+    /// Records the result of checking one item, such as a link or a command.
     pub fn add(&mut self, file: &str, line: usize, item: &str, result: Result<(), String>) {
         self.checked += 1;
         if let Err(why) = result {
-            // Usage and tips follow the first paragraph of clap's messages.
+            // Keep only the first paragraph, because clap appends usage and tips to its errors.
             let why = why.split("\n\n").next().unwrap_or_default().trim();
             self.faults.push(format!("{file}:{line}: `{item}`: {why}"));
         }
     }
 
-    /// Fails if there is a fault, or if fewer items were checked than the pages are known to have.
+    /// Asserts that no errors were found, and that at least `at_least` items were checked. The
+    /// minimum keeps a test from passing just because the parser no longer finds any items.
     #[track_caller]
     pub fn assert_none(&self, at_least: usize) {
         assert!(self.faults.is_empty(), "\n{}\n", self.faults.join("\n"));
@@ -111,7 +114,8 @@ impl Findings {
         );
     }
 
-    /// Fails unless the faults are exactly these, each given by its line and a part of its cause.
+    /// Asserts that exactly the `expected` errors were found, in order. Each is given as a line
+    /// number and a substring of the error message.
     #[track_caller]
     pub fn assert_faults(&self, expected: &[(usize, &str)]) {
         let is = |(fault, (line, cause)): (&String, &(usize, &str))| {

@@ -7,7 +7,7 @@ use crate::command::{Command, Shell};
 /// The languages of fenced blocks that contain commands.
 const SHELLS: [&str; 3] = ["sh", "bash", "shell"];
 
-/// A piece of a page.
+/// A link target or an inline code span, with its position on the page.
 #[derive(Debug)]
 pub struct Mention {
     /// The line on which it begins, from 1.
@@ -19,15 +19,15 @@ pub struct Mention {
 /// A Markdown page.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// Its path from the root.
+    /// The page's path, relative to the repository root.
     pub path: String,
     /// The anchors of its headings.
     pub anchors: Vec<String>,
     /// The targets of its links and pictures.
     pub links: Vec<Mention>,
-    /// What stands in backticks.
+    /// The inline code spans.
     pub code: Vec<Mention>,
-    /// The commands in its shell blocks, and all text in backticks as if it were a command.
+    /// The commands in the page's shell blocks. Every inline code span is also parsed as a command.
     pub commands: Vec<Command>,
 }
 
@@ -35,7 +35,7 @@ impl Page {
     /// Parses the text of a page.
     ///
     /// # Panics
-    /// If a shell block has a quote that does not end.
+    /// If a shell block has an unmatched quote.
     pub fn parse(path: &str, text: &str) -> Page {
         let mut page = Page {
             path: path.into(),
@@ -80,7 +80,7 @@ impl Page {
         page
     }
 
-    /// A repeated heading gets a number.
+    /// Records a heading's anchor. Duplicate anchors get the suffixes `-1`, `-2` and so on.
     fn add_anchor(&mut self, heading: &str) {
         let first = anchor(heading);
         let mut name = first.clone();

@@ -1,4 +1,5 @@
-//! Each check runs on the repository, and on an example with faults that it must find.
+//! Tests of the documentation. Each check runs on the repository's pages, and also on an example
+//! with deliberate errors, to show that the check can fail.
 
 mod commands;
 mod links;
@@ -54,7 +55,8 @@ fn a_fault_has_its_page_its_line_and_its_cause() {
     Findings::of_commands(&example("\n`a b`"), |_| Some(Err("wrong".into()))).assert_none(1);
 }
 
-/// Whether the parts of `excerpt` between lines of `...` are whole lines of `text`, in this order.
+/// Whether `excerpt` quotes whole lines of `text` in order. A line of `...` in the excerpt stands
+/// for omitted lines.
 fn is_excerpt(excerpt: &str, mut text: &str) -> bool {
     excerpt.split("...\n").all(|part| {
         let found = text.split_once(&format!("\n{part}"));
@@ -82,7 +84,8 @@ fn the_course_shows_a_stored_diagram() {
     assert!(!is_excerpt(&diagram.replacen("...\n", "", 1), &stored));
 }
 
-/// `rev` is a part of the source, so two forms in one manifest give two copies of `biglock`.
+/// All pages must give the same `git` and `rev`. Cargo treats dependencies that differ in `rev` as
+/// different sources, so a user who copied both lines would get two copies of `biglock`.
 #[test]
 fn all_dependency_lines_on_the_pages_have_one_source() {
     const SOURCE: &str = r#"{ git = "https://YOUR-HOST/biglock.git", rev = "COMMIT""#;

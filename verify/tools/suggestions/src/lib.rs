@@ -2,12 +2,14 @@
 
 use std::cmp::Reverse;
 
-/// The most names to suggest.
+/// The maximum number of names to suggest.
 const MAX_NAMES: usize = 3;
-/// The least similarity of a suggestion, from 0 to 1000: one letter in three may differ.
+/// The minimum similarity for a name to be suggested, on a scale from 0 to 1000. It allows about
+/// one letter in three to differ.
 const ALIKE: u64 = 650;
 
-/// Those of `names` that resemble `wrong`, or start like it. The most similar comes first.
+/// Returns the `names` that resemble the mistyped name `wrong`, either as a whole or in their first
+/// words. The most similar name comes first.
 pub fn near<'a>(wrong: &str, names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let wrong = wrong.to_lowercase();
     let mut near: Vec<(u64, &str)> = names
@@ -22,8 +24,9 @@ pub fn near<'a>(wrong: &str, names: impl Iterator<Item = &'a str>) -> Vec<&'a st
         .collect()
 }
 
-/// The similarity with the name, or with a prefix of it that ends at a word. A user who looks for
-/// all models about campaigns types only "campaign".
+/// Scores how similar `wrong` is to `name`, from 0 to 1000. Prefixes of `name` that end at a `-` or
+/// `:` are scored too, and the best score wins, because users often type only a prefix such as
+/// "campaign" to select a group of models.
 fn likeness(wrong: &str, name: &str) -> u64 {
     let ends = name.match_indices(['-', ':']).map(|(end, _)| end);
     let starts = ends.chain([name.len()]).map(|end| &name[..end]);
@@ -34,8 +37,8 @@ fn likeness(wrong: &str, name: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// The end of the message "no model ...": why no name matches `wrong`, and what the user may have
-/// meant.
+/// Builds the error message for a filter `wrong` that matches none of `names`, with suggestions.
+/// The caller prepends the subject of the sentence, such as "no model" or "no test".
 pub fn nothing_is_called(wrong: &str, exact: bool, names: &[&str]) -> String {
     let is_part = |name: &&&str| name.to_lowercase().contains(&wrong.to_lowercase());
     let longer: Vec<&str> = names.iter().filter(is_part).copied().collect();

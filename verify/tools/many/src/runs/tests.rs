@@ -6,7 +6,8 @@ use std::thread;
 
 use super::*;
 
-/// The helpers do their work only in this folder. `cargo test` runs them in that of the package.
+/// Whether `repeat` started this process, in which case `CARGO_MANIFEST_DIR` is the temporary
+/// directory. When `cargo test` runs the helper tests directly, they must do nothing.
 fn is_helper() -> bool {
     let folder = env::var_os("CARGO_MANIFEST_DIR");
     folder.is_some_and(|folder| Path::new(&folder) == env::temp_dir())
@@ -51,7 +52,7 @@ fn all_runs_pass_or_the_first_failure_is_reported() {
     else {
         panic!("{ended:?}");
     };
-    // Later runs may have ended before it.
+    // Runs are parallel, so some later runs may have passed before run 7 failed.
     assert!(passed < 900, "the runs continue after the failure");
     let output = String::from_utf8_lossy(&output).into_owned();
     assert!(output.contains("it is run 7"), "{output}");

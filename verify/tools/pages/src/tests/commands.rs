@@ -33,14 +33,15 @@ const SUBCOMMANDS: [&str; 18] = [
     "update",
 ];
 
-/// The flags of cargo that name a target. Without `--`, each is the kind of that target.
+/// The cargo flags that select a target. A flag's name without the leading `--` equals the target's
+/// `kind` in `cargo metadata`.
 const TARGETS: [&str; 4] = ["--bench", "--bin", "--example", "--test"];
 
 /// A workspace of the repository.
 struct Workspace {
-    /// Its path from the root.
+    /// The workspace's directory, relative to the repository root.
     folder: String,
-    /// As `cargo metadata` describes them.
+    /// The workspace's packages, as JSON from `cargo metadata`.
     packages: Vec<Value>,
     aliases: Vec<String>,
 }
@@ -116,7 +117,8 @@ fn check_in(workspace: &Workspace, arguments: &[String]) -> Result<(), String> {
     }
 }
 
-/// A block runs in the folder of its `cd`. Otherwise the text may name any workspace.
+/// Checks a cargo command. After a `cd` into a workspace, the command must be valid there.
+/// Otherwise any workspace will do, because the surrounding prose may say where to run it.
 fn cargo(workspaces: &[Workspace], command: &Command) -> Option<Result<(), String>> {
     let arguments = command.arguments("cargo", &[])?;
     let folder = command.folder.as_deref();
@@ -175,7 +177,8 @@ fn just_has_the_recipes_on_the_pages() {
     Findings::of_commands(&wrong, check).assert_faults(&[(2, "recipe"), (3, "recipe")]);
 }
 
-/// A program in a folder of the repository must exist. The head of `.ci/run` lists its modes.
+/// Checks that a command which runs one of the repository's scripts names an existing file. For
+/// `.ci/run`, the first argument must also be a mode that the script's header comment lists.
 fn script(paths: &[String], command: &Command) -> Option<Result<(), String>> {
     let program = &command.words[0];
     let (folder, _) = program.split_once('/')?;
@@ -209,7 +212,8 @@ fn situation(command: &Command) -> Option<Result<(), String>> {
     let samples = [("N", "5"), ("MS", "100"), ("PERCENT", "1")];
     let mut words = command.arguments("cargo bench --bench situation --", &samples)?;
     words.insert(0, "situation".into());
-    // That program is not built here.
+    // `--program` must name an existing file, but the documented binary may not have been built.
+    // Substitute cargo's own path.
     if let Some(at) = words.iter().position(|word| word == "--program")
         && let Some(program) = words.get_mut(at + 1)
     {

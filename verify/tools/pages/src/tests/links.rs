@@ -1,4 +1,4 @@
-//! Links, anchors and paths.
+//! Checks the links, anchors and file paths in the documentation.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use super::example;
 use crate::page::anchor;
 use crate::{Findings, Mention, Page, all, paths, read};
 
-/// The pages that also name former paths.
+/// The pages that describe earlier releases, and so may mention paths that no longer exist.
 const HISTORY: [&str; 2] = ["CHANGELOG.md", "docs/upgrading.md"];
 
 /// The links that are not to the web.
@@ -14,7 +14,7 @@ fn relative_links(page: &Page) -> impl Iterator<Item = &Mention> {
     page.links.iter().filter(|link| !link.text.contains("://"))
 }
 
-/// The path from the root to which a link on this page leads, and its anchor.
+/// Resolves a link on `page` to a path relative to the repository root, and an anchor.
 fn target<'a>(page: &str, link: &'a str) -> (String, &'a str) {
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
     let mut parts: Vec<&str> = page.split('/').collect();
@@ -35,7 +35,8 @@ fn has_anchor(page: &Page, anchor: &str) -> bool {
     anchor.is_empty() || page.anchors.iter().any(|name| name == anchor)
 }
 
-/// Compares names, because the file systems of Windows and macOS ignore their case.
+/// Checks that every relative link leads to an existing file and heading. It looks paths up in a
+/// list instead of opening them, because Windows and macOS would accept a path in the wrong case.
 fn links(pages: &[Page]) -> Findings {
     let (paths, mut findings) = (paths(), Findings::default());
     for page in pages {
@@ -98,7 +99,7 @@ fn the_index_has_links_to_all_other_pages_of_the_manual() {
     pages_without_a_link(&others, &index).assert_none(10);
 }
 
-/// A package is read outside the repository, where relative links lead nowhere.
+/// A published crate's README is read outside the repository, where relative links are broken.
 #[test]
 fn the_readme_of_a_package_links_to_no_file() {
     for path in ["core/README.md", "net-udp/README.md"] {
@@ -112,8 +113,8 @@ fn is_in_a_path(c: char) -> bool {
     c.is_ascii_alphanumeric() || "_-./".contains(c)
 }
 
-/// Whether this word names a Rust file, a page, a folder with a final `/`, or whatever begins with
-/// a folder of the root. Patterns, absolute paths and build results do not count.
+/// Whether `word` looks like a path in the repository: it ends in `.rs`, `.md` or `/`, or begins
+/// with a top-level directory. Globs, absolute paths and paths under `target` do not count.
 fn is_source_path(word: &str, paths: &[String]) -> bool {
     let first = word.split_once('/').map(|(first, _)| first);
     let in_root = first.is_some_and(|first| paths.iter().any(|path| path == first));
@@ -125,7 +126,7 @@ fn is_source_path(word: &str, paths: &[String]) -> bool {
         && (is_source || in_root || word.ends_with('/'))
 }
 
-/// A page may leave out the first folders of a path.
+/// Checks that the paths in inline code exist. A path may omit its leading directories.
 fn paths_in_backticks(pages: &[Page]) -> Findings {
     let (paths, mut findings) = (paths(), Findings::default());
     for page in pages.iter().filter(|page| !HISTORY.contains(&&*page.path)) {
@@ -152,15 +153,15 @@ fn every_path_on_the_pages_exists() {
     paths_in_backticks(&wrong).assert_faults(&[2, 3, 4, 5].map(|line| (line, "no such path")));
 }
 
-/// Checks the pages that a source file names: alone, with an anchor, or with a heading in quotes
-/// as in `"Heading" in page` and `page, "Heading"`.
+/// Checks that the Markdown pages and headings which a source file refers to exist. A reference has
+/// one of the forms `page`, `page#anchor`, `"Heading" in page` and `page, "Heading"`.
 fn check_named_pages(file: &str, source: &str, pages: &[Page], findings: &mut Findings) {
     for (line, text) in (1..).zip(source.lines()) {
         let text = text.replace("\\\"", "\"");
         for (at, _) in text.match_indices(".md") {
             let before = text[..at].trim_end_matches(is_in_a_path);
             let (name, after) = text[before.len()..].split_at(at + 3 - before.len());
-            // A pattern, or a name that the program composes.
+            // Skip globs, names built by a format string, and longer words that begin with `.md`.
             if name == ".md" || before.ends_with('}') || after.starts_with(char::is_alphabetic) {
                 continue;
             }
@@ -197,7 +198,7 @@ fn what_the_source_names_is_on_the_pages() {
         let is_source = [".rs", ".toml", ".json"]
             .iter()
             .any(|end| path.ends_with(end));
-        // Unit tests invent pages.
+        // Skip unit tests, which mention made-up pages.
         let invents = path.ends_with("/tests.rs") || path.contains("/src/tests/");
         if is_source && !invents {
             check_named_pages(&path, &read(&path), &pages, &mut findings);
