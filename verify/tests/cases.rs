@@ -1,15 +1,15 @@
-//! Runs each model, each exploration and each range of seeds as a separate test, so that `cargo
-//! nextest` can distribute them over several machines.
+//! Runs each model, each exploration and each range of seeds as a separate test, so that
+//! `cargo nextest` can distribute them over several machines.
 //!
-//! `cargo cases` runs them in the checked build; other builds have none. Each case calls the
-//! program behind `cargo verify`.
+//! Run them with `cargo cases`, which builds with `--cfg biglock_loom`. Without that flag, the list
+//! of tests is empty. Each test runs `biglock-verify`, the binary behind `cargo verify`.
 
 use std::io;
 use std::process::{Command, Output};
 
 use libtest_mimic::{Arguments, Failed, Trial};
 
-/// The seeds 1 to 1,000 of the simulator, in ranges of this size: less than a minute on one core.
+/// The number of simulator seeds per test. That many take less than a minute on one core.
 const SEEDS: u64 = 25;
 const LAST_SEED: u64 = 1000;
 /// The last seed that runs by default.
@@ -26,7 +26,7 @@ fn main() -> io::Result<()> {
     libtest_mimic::run(&args, trials).exit();
 }
 
-/// One call of the program.
+/// A test that runs `biglock-verify` once with the given arguments.
 #[derive(Clone)]
 struct Case {
     name: String,
@@ -49,7 +49,7 @@ impl Case {
         Trial::test(name, move || self.check()).with_ignored_flag(ignored)
     }
 
-    /// Uses a separate process, because a failed execution leaves threads behind.
+    /// Runs the case in a separate process, because a model that fails leaves its threads behind.
     fn check(&self) -> Result<(), Failed> {
         let output = program().args(&self.args).output()?;
         if output.status.success() {
@@ -69,7 +69,8 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(out).into_owned() + &String::from_utf8_lossy(err)
 }
 
-/// Executions that reach a goal and break no rule: of threads, and of messages.
+/// Tests `--draw`, which shows a correct execution that reaches a goal such as "a split vote". One
+/// case draws a thread model, and the other an explicit-state exploration.
 fn drawings() -> Vec<Case> {
     let drawn = [
         ("votes-5", "a leader"),
@@ -82,7 +83,8 @@ fn drawings() -> Vec<Case> {
     drawn.map(case).into()
 }
 
-/// Models, lessons, comparisons and explorations. The deep ones are ignored by default.
+/// Returns one case for each check that `--list --deep` prints. The larger checks, which need
+/// `--deep`, are marked as ignored.
 fn models() -> io::Result<Vec<Case>> {
     let all = names(&["--list", "--deep"])?;
     let ordinary = names(&["--list"])?;
@@ -95,7 +97,7 @@ fn models() -> io::Result<Vec<Case>> {
     Ok(all.iter().map(case).collect())
 }
 
-/// The first word of each line.
+/// Runs `biglock-verify` with `args`, and returns the first word of each line of its output.
 fn names(args: &[&str]) -> io::Result<Vec<String>> {
     let list = program().args(args).output()?;
     assert!(
@@ -108,7 +110,7 @@ fn names(args: &[&str]) -> io::Result<Vec<String>> {
     Ok(names.map(String::from).collect())
 }
 
-/// The lab suite with ranges of seeds.
+/// Returns one case per range of seeds, which runs the simulator's lab suite with those seeds.
 fn seeds() -> Vec<Case> {
     let blocks = (1..=LAST_SEED).step_by(SEEDS as usize);
     let case = |from: u64| {

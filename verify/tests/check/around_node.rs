@@ -1,4 +1,5 @@
-//! Small programs around a node, right and wrong ones, each with the verdict that it must get.
+//! Small correct and buggy programs that use a node, each with the verdict that the checker must
+//! give.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -12,7 +13,8 @@ use crate::misused::Sum;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The property of each is what its verdict must contain, in this order, separated by `;`.
+/// Each check's property (the second argument) holds its expected output: substrings, separated by
+/// `;`, that the verdict must contain in this order.
 #[rustfmt::skip]
 pub const CHECKS: &[Check] = &[
     Check::new("acknowledges", "holds in every interleaving", 2, |s| server(s, true)),
@@ -135,7 +137,7 @@ pub const CHECKS: &[Check] = &[
     Check::new("two-symptoms", "1 expected failure found", 2, two_symptoms).finds("deep"),
 ];
 
-/// A store that needs the apply thread.
+/// A `KvStore` whose `is_instant` is false, so that its commands run on the apply thread.
 struct SlowStore(KvStore);
 
 impl StateMachine for SlowStore {
@@ -164,7 +166,7 @@ fn assert_marked(store: &KvStore) {
     assert!(marks(store) > 0, "it is missing");
 }
 
-/// A node that runs until the end of the check.
+/// Creates a leader, and keeps a handle to it so that it runs until the end of the check.
 fn leader(scenario: &Scenario, setup: Setup) -> (Arc<Node>, KvStore) {
     let store = KvStore::new();
     let node = scenario.leader(setup, store.clone());
@@ -415,7 +417,9 @@ fn drops(scenario: &Scenario, setup: Setup) {
     scenario.finally(move || assert_marked(&store));
 }
 
-/// The unbounded search first finds the order that needs several preemptions.
+/// A program with two failures. The searches with a preemption bound find "shallow" first, while
+/// the unbounded search first finds "deep", which needs several preemptions. A check that expects
+/// "deep" must still pass.
 fn two_symptoms(scenario: &Scenario) {
     let order = sum(scenario);
     for (name, digit) in [("ann", 1), ("bob", 2)] {

@@ -1,4 +1,5 @@
-//! Tests bugs that need the extra context switches of the finer search, and their fixed versions.
+//! Tests the *finer search*, which also switches threads after an unlock and before a `KvStore`
+//! read, and delays wake-ups. The checks are bugs that only this search finds, and their fixes.
 
 use std::sync::{Arc, Mutex, mpsc};
 
@@ -9,7 +10,7 @@ use biglock_verify::user_checks::{Check, Scenario, Setup};
 
 use crate::around_node::sum;
 
-/// The properties are verdicts, as in [`crate::around_node::CHECKS`].
+/// Each check's property holds its expected output, as in [`crate::around_node::CHECKS`].
 #[rustfmt::skip]
 pub const CHECKS: &[Check] = &[
     Check::new("sends-inside", "holds in every interleaving;budget is 200", 2, tickets::<true>),
@@ -51,7 +52,8 @@ pub const CHECKS: &[Check] = &[
         holds_std_lock).strict(),
 ];
 
-/// The mistake: a thread that has drawn a later ticket may send it first.
+/// Two threads each take a ticket number under a lock, and send it on a channel. The buggy version
+/// sends after unlocking, so the tickets can arrive out of order.
 fn tickets<const RIGHT: bool>(scenario: &Scenario) {
     let (drawn, (sender, queue)) = (sum(scenario), mpsc::channel());
     for name in ["ann", "bob"] {
@@ -67,7 +69,8 @@ fn tickets<const RIGHT: bool>(scenario: &Scenario) {
     scenario.finally(move || assert!(queue.try_iter().is_sorted(), "a ticket is overtaken"));
 }
 
-/// Right, but its finer search has more executions than a share of the budget.
+/// A correct program with many interleavings. In `last-choice`, it must not use up the finer
+/// search's execution budget before the search reaches the last choice, which has the bug.
 fn busy(scenario: &Scenario) {
     let sum = sum(scenario);
     for name in ["ann", "bob"] {
@@ -78,7 +81,8 @@ fn busy(scenario: &Scenario) {
     }
 }
 
-/// The mistake: the permit may expire during a wait that ends before its deadline.
+/// A seller waits up to 50 ms for an order, but its permit expires after 40 ms. The buggy version
+/// assumes that the permit is still valid if the wait did not time out.
 fn permit<const RIGHT: bool>(scenario: &Scenario) {
     let (expiry, deadline) = (Time::from_millis(40), Time::from_millis(50));
     let orders = sum(scenario);
@@ -101,7 +105,7 @@ fn once(store: &KvStore) {
     assert!(store.len() <= 1);
 }
 
-/// The mistake: a command may be applied between two reads.
+/// Wrongly assumes that two reads see the same state. A command may be applied between them.
 fn twice(store: &KvStore) {
     assert!(
         store.is_empty() == store.get("key").is_none(),
@@ -109,7 +113,8 @@ fn twice(store: &KvStore) {
     );
 }
 
-/// One thread reads beside a writer, after its first section or before it.
+/// Races `read` against a writer. The reading thread calls `read` after its first critical section
+/// if `locks_first` is set, and otherwise before it has taken any lock.
 fn reader(scenario: &Scenario, read: fn(&KvStore), locks_first: bool) {
     let (store, own) = (writer(scenario), sum(scenario));
     scenario.thread("reader", move |outside| {
@@ -133,7 +138,8 @@ fn writer(scenario: &Scenario) -> KvStore {
     store
 }
 
-/// No other thread runs during a section, an invariant or the final check.
+/// Reads the store twice inside a critical section, an invariant and the final check. This must
+/// pass, because the checker does not switch threads at a read in any of those places.
 fn reads_under_locks(scenario: &Scenario) {
     let (store, own) = (writer(scenario), sum(scenario));
     let [always, last] = [store.clone(), store.clone()];
@@ -144,7 +150,9 @@ fn reads_under_locks(scenario: &Scenario) {
     });
 }
 
-/// Right, but a thread that is interrupted after its unlock blocks the other one for ever.
+/// A correct program that hangs the finer search. Each thread still holds a std mutex when it
+/// leaves the monitor. If the search switches threads there, the other thread blocks for ever on
+/// that mutex, which loom cannot see.
 fn holds_std_lock(scenario: &Scenario) {
     let (sum, plain) = (sum(scenario), Arc::new(Mutex::new(())));
     for name in ["ann", "bob"] {

@@ -1,8 +1,9 @@
 //! Tests `biglock_verify::user_checks` with wrong checks. Each must be rejected with a message that
 //! names the remedy, and none may pass unnoticed.
 //!
-//! Only in the checked build; `.ci/run` has the command. This program also contains the checks:
-//! with `MISUSED` set to the name of a list, it runs that list as a user's program would.
+//! The tests exist only with `--cfg biglock_loom`; `.ci/run` has the command. They re-execute this
+//! binary with the environment variable `MISUSED` set to the name of a list of checks. The child
+//! process then runs that list as a user's program would.
 
 #[cfg(biglock_loom)]
 mod around_node;
@@ -44,7 +45,8 @@ mod trials {
 
     type Tried = Result<(), Failed>;
 
-    /// Lists with a wrong name or number of threads, each with a part of its message.
+    /// The lists in which a check has an invalid name or thread count, each with a substring of the
+    /// expected error message.
     const REFUSED: [(&str, &str); 7] = [
         ("twice", "name twice: give each check a unique name"),
         ("spaced", "\"two words\" is not a valid name"),
@@ -101,7 +103,8 @@ mod trials {
         names.map(String::from).collect()
     }
 
-    /// Runs the list. Returns the exit status, standard output and standard error.
+    /// Runs the named list of checks in a child process. Returns the exit status, standard output
+    /// and standard error.
     fn ran(list: &str, golden: &Path, args: &[&str]) -> (Option<i32>, String, String) {
         let program = std::env::current_exe().expect("it runs");
         let mut command = Command::new(program);
@@ -118,7 +121,7 @@ mod trials {
         )
     }
 
-    /// The list is rejected with this message, and nothing is run or listed.
+    /// Checks that `list` is rejected with the message `says`, and that nothing is run or listed.
     fn refused(list: &str, says: &str) -> Tried {
         for args in [&[][..], &["--list"]] {
             let (code, out, err) = ran(list, Path::new(""), args);
@@ -129,7 +132,7 @@ mod trials {
         Ok(())
     }
 
-    /// The check passes, or fails with the expected message.
+    /// Runs one check, which must either hold or fail with the message that its `finds` declares.
     fn is_judged(list: &str, name: &str) -> Tried {
         let folder = tempfile::tempdir()?;
         let golden = folder.path().join("golden");
@@ -139,8 +142,9 @@ mod trials {
         }
     }
 
-    /// The output has these parts, apart from where it quotes them as the property. A part
-    /// that starts with `!` must be absent.
+    /// Runs one check, and asserts that its verdict contains the `;`-separated `parts` in order. A
+    /// part that starts with `!` must be absent instead. `parts` is also the check's property,
+    /// which the output repeats, so those copies are removed before matching.
     fn has_verdict(list: &str, name: &str, parts: &str) -> Tried {
         let golden = tempfile::NamedTempFile::new()?;
         let (code, out, err) = ran(list, golden.path(), &[name, "--exact", "--bless"]);
@@ -173,7 +177,7 @@ mod trials {
         let folder = tempfile::tempdir()?;
         let at = |name: &str| folder.path().join(name);
         fs::write(at("golden"), "gone 3\n")?;
-        // Of one that is run alone the count is kept, and the others stay.
+        // Blessing a single check records its execution count, but keeps the stale entry `gone`.
         ran("sound", &at("golden"), &["sound", "--bless"]);
         let (json, report) = (at("rows.json"), at("report"));
         let args = [
@@ -198,7 +202,8 @@ mod trials {
         }
     }
 
-    /// Their names are what they are run by, and what their counts are kept by.
+    /// Checks that names are unique, because a name both selects a check on the command line and
+    /// identifies its stored execution count.
     fn models() -> Tried {
         let list = Command::new(env!("CARGO_BIN_EXE_biglock-verify"))
             .args(["--list", "--deep"])
@@ -213,7 +218,8 @@ mod trials {
         }
     }
 
-    /// `cargo verify` without a name finds each planted bug of its kinds.
+    /// If a planted bug lists models that find it, at least one of those models must be part of a
+    /// default `cargo verify` run.
     fn bugs() -> Tried {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let mut others = cli::declared();
@@ -233,7 +239,9 @@ mod trials {
         Ok(())
     }
 
-    /// The twin lacks the line that the good lesson teaches. What both are is measured.
+    /// Each good lesson of the course must have a *twin*: the same program without the line that
+    /// the lesson teaches. Runs the course to confirm that the lesson is reported as good, and its
+    /// twin as wrong or wasteful.
     fn twins() -> Tried {
         let output = Command::new(env!("CARGO_BIN_EXE_biglock-verify"))
             .args(["course", "--jobs", "1"])

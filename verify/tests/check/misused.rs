@@ -345,7 +345,7 @@ const JUDGED: &[Check] = &[
     .finds("an invariant uses a node or a monitor"),
 ];
 
-/// What a monitor guards here.
+/// A counter, which is the state that the monitors in these tests protect.
 pub struct Sum(pub u64);
 
 impl Guarded for Sum {
@@ -364,7 +364,7 @@ impl Guarded for Sum {
     fn give_up(&mut self, _: &'static str) {}
 }
 
-/// A state machine that takes time.
+/// A state machine whose `is_instant` is false, so that it runs on the apply thread.
 pub struct Slow;
 
 impl StateMachine for Slow {
@@ -415,7 +415,8 @@ fn late_thread(scenario: &Scenario) {
     });
 }
 
-/// Each thread runs `first` before it reaches the gate.
+/// Each thread runs `first` before it uses a monitor from the check's set-up. It therefore has not
+/// yet reached the harness's start barrier (the *gate*).
 fn before_the_gate(
     scenario: &Scenario,
     first: impl Fn(&mut Outside) -> u64 + Clone + Send + 'static,
@@ -457,8 +458,9 @@ fn snapshot(scenario: &Scenario, setup: Setup, machine: impl StateMachine + 'sta
     });
 }
 
-/// The wait without repeats alone would miss this lost wake-up: to loom, the sleeper's look at the
-/// flag and its wait would be one step.
+/// Loses a wake-up by broadcasting without holding the mutex. The harness must fall back to loom's
+/// `Condvar` to find this bug, because with our faster condition variable, checking the flag and
+/// starting to wait would be one atomic step.
 fn unguarded_broadcast(scenario: &Scenario) {
     let sum = scenario.monitor(Sum(0), |sum| sum.0.to_string());
     let shared = Arc::new((Mutex::new(()), Condvar::new(), Mutex::new(false)));

@@ -12,7 +12,7 @@ use biglock_verify::user_checks::{Check, Scenario, Setup};
 
 use crate::misused::{Slow, Sum};
 
-/// Each passes: it holds, or fails as it declares.
+/// Checks that must all pass: each either holds, or fails with the message that `finds` declares.
 pub const JUDGED: &[Check] = &[
     Check::new("two-monitors", "", 2, |s| workers(s, || sum(s), 0)).finds("both are busy"),
     Check::new("own-monitors", "", 2, |s| {
@@ -44,7 +44,7 @@ pub const JUDGED: &[Check] = &[
     }),
 ];
 
-/// The tests read their output.
+/// Checks whose printed output is examined by the tests in the `output` module.
 pub const PRINTED: &[Check] = &[
     Check::new("crowd", "", 3, |s| _ = crowd(s)),
     Check::new("polls", "", 2, |s| waits(s, None, true)),
@@ -126,7 +126,8 @@ fn hash_order(scenario: &Scenario) {
     }
 }
 
-/// Ann waits a second for Bob, once or until he has come. He may move the clock before.
+/// Ann waits for Bob's increment with a one-second timeout, and retries after a timeout if
+/// `repeats` is set. If `moves_to` is given, Bob first advances the clock to that time.
 fn waits(scenario: &Scenario, moves_to: Option<Time>, repeats: bool) {
     let (there, sum) = (scenario.clone(), sum(scenario));
     let other = sum.clone();

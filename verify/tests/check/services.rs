@@ -8,7 +8,7 @@ use biglock_verify::user_checks::{Check, Scenario, Setup};
 
 use crate::around_node::sum;
 
-/// The properties are verdicts, as in [`crate::around_node::CHECKS`].
+/// Each check's property holds its expected output, as in [`crate::around_node::CHECKS`].
 #[rustfmt::skip]
 pub const CHECKS: &[Check] = &[
     Check::new("redirects", "holds in the searched part;timers", 2, redirect::<true>),
@@ -27,7 +27,8 @@ pub const CHECKS: &[Check] = &[
 const REGISTERED: u64 = 1;
 const ANSWERED: u64 = 2;
 
-/// The mistake: the node may lose its leadership after `is_leader`.
+/// The buggy version assumes that `propose` succeeds after `is_leader` has returned true, but the
+/// node may lose its leadership between the two calls.
 fn redirect<const RIGHT: bool>(scenario: &Scenario) {
     let store = KvStore::new();
     let node = scenario.leader(Setup::default(), store.clone());
@@ -44,7 +45,8 @@ fn redirect<const RIGHT: bool>(scenario: &Scenario) {
     });
 }
 
-/// The mistake: clients may get their replies in another order than that of the log.
+/// The buggy version caches whichever reply arrives last, but concurrent clients may not get their
+/// replies in log order.
 fn cache<const RIGHT: bool>(scenario: &Scenario) {
     let node = scenario.leader(Setup::default(), KvStore::new());
     let cached = sum(scenario);
@@ -63,7 +65,8 @@ fn cache<const RIGHT: bool>(scenario: &Scenario) {
     }
 }
 
-/// The mistake: a command may still run after a timeout.
+/// The buggy version proposes its command again after a timeout. The first proposal may still
+/// commit, so the command can run twice.
 fn retry<const RIGHT: bool>(scenario: &Scenario) {
     let store = KvStore::new();
     let node = scenario.leader(Setup::default(), store.clone());
@@ -76,7 +79,8 @@ fn retry<const RIGHT: bool>(scenario: &Scenario) {
     });
 }
 
-/// The mistake: the callback may run before the request is registered.
+/// The buggy version registers its request only after `propose_then`. The callback may already have
+/// run by then, so the server waits for ever.
 fn register<const RIGHT: bool>(scenario: &Scenario) {
     let node = scenario.leader(Setup::default(), KvStore::new());
     let request = sum(scenario);
@@ -105,7 +109,8 @@ fn register<const RIGHT: bool>(scenario: &Scenario) {
     });
 }
 
-/// The mistake: the reply to the first command says nothing about the second.
+/// The buggy version waits only until the first of two commands is applied, and then expects to see
+/// both writes.
 fn batch<const RIGHT: bool>(scenario: &Scenario) {
     let store = KvStore::new();
     let node = scenario.leader(Setup::default(), store.clone());

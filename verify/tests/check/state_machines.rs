@@ -11,7 +11,7 @@ use crate::around_node::sum;
 const BLOCKED: &str = "FAILED;deadlock;state machine is blocked;!timer;!is_instant";
 const INLINE: &str = "FAILED;deadlock;state machine is blocked;`is_instant`;!timer";
 
-/// The properties are verdicts, as in [`crate::around_node::CHECKS`].
+/// Each check's property holds its expected output, as in [`crate::around_node::CHECKS`].
 #[rustfmt::skip]
 pub const CHECKS: &[Check] = &[
     Check::new("proposes-locked", "holds in", 3, |s| shared_lock(s, false, Wait::Applied(1))),

@@ -1,4 +1,5 @@
-//! The lab suite. [`biglock_verify::simulator::lab`] has the tests and describes how to repeat one.
+//! Runs the simulator's lab suite under `cargo test`. [`biglock_verify::simulator::lab`] defines
+//! the tests, and explains how to replay one.
 
 use biglock_verify::simulator::lab;
 
