@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_ends_and_counts_its_invalid_elections() {
+    fn sampling_terminates_and_counts_invalid_elections() {
         for (invalid, limit, expected) in [
             (3, Duration::MAX, Some(([5, 5], [0, 3]))),
             (0, Duration::ZERO, Some(([1, 1], [0, 0]))),

@@ -40,7 +40,7 @@ fn a_read_fails_without_the_whole_value() {
 }
 
 #[test]
-fn early_errors_and_late_replies_show_but_not_in_the_rate() {
+fn warm_up_errors_and_late_replies_are_reported_but_add_no_throughput() {
     let at = Duration::from_secs;
     let mut calls = [(0, 1), (0, 1), (1, 2), (2, 3), (0, 9)].map(|(begin, end)| Call {
         begin: at(begin),
@@ -70,7 +70,7 @@ fn a_p99_needs_a_hundred_calls_and_a_success_needs_one() {
 }
 
 #[test]
-fn sessions_get_shares_only_outside_a_control_group_for_processors() {
+fn cpu_shares_need_autogroup_and_no_cpu_cgroup() {
     // Each case has the contents of `sched_autogroup_enabled` and `/proc/self/cgroup`, the only
     // file that exists under `/sys/fs/cgroup`, and the expected result.
     for (setting, groups, file, has_shares) in [
@@ -95,7 +95,7 @@ fn sessions_get_shares_only_outside_a_control_group_for_processors() {
 }
 
 #[test]
-fn the_median_turn_hides_no_trouble_of_the_others() {
+fn errors_terms_and_peak_memory_cover_all_runs() {
     let turns = [(3.0, 0), (1.0, 7), (2.0, 0)].map(|(rate, trouble)| Figures {
         rate,
         errors: trouble as usize,

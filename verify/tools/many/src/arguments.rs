@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_is_refused_with_the_remedy() {
+    fn invalid_arguments_are_rejected_with_a_hint() {
         for (line, part) in [
             ("", "are missing, for example `cargo many 1000"),
             ("re_election", "\"re_election\" is not one"),

@@ -45,7 +45,7 @@ fn a_block_that_the_shell_would_reject_fails() {
 
 #[test]
 #[should_panic(expected = "only 0 items were checked")]
-fn a_check_that_finds_nothing_fails() {
+fn a_check_that_examines_no_items_fails() {
     Findings::default().assert_none(1);
 }
 

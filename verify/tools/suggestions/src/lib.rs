@@ -76,7 +76,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_slip_is_known_for_the_name_that_it_is_nearest_to() {
+    fn a_typo_suggests_the_most_similar_name() {
         let meant = |wrong| near(wrong, NAMES.into_iter());
         assert_eq!(meant("vote-stale"), ["votes-stale"]);
         assert_eq!(meant("Votes-Stale"), ["votes-stale"]);
