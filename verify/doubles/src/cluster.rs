@@ -31,7 +31,7 @@ pub struct Server {
     pub writing: Option<Write>,
     /// The campaign in progress.
     pub ballot: Option<Ballot>,
-    /// The question about its leader's process that its transport has not answered.
+    /// The failure detector's pending probe, which asks whether the leader's process has exited.
     pub asked: Option<ProcessCheck>,
     random: fastrand::Rng,
 }
@@ -42,7 +42,8 @@ impl Server {
         Server::with_seed(settings, now, disk, seed)
     }
 
-    /// A server with this random seed. A server that restarts needs a different one.
+    /// Creates a server with the given random seed. Use a new seed for each restart, so that the
+    /// server does not repeat its earlier random choices.
     pub fn with_seed(settings: Settings, now: Time, disk: Stored, seed: u64) -> Server {
         let mut random = fastrand::Rng::with_seed(seed);
         let at = StepContext {
@@ -59,7 +60,7 @@ impl Server {
         }
     }
 
-    /// The input for a step at this time.
+    /// Returns the context for one protocol step: the time `now` and a new random number.
     pub fn at(&mut self, now: Time) -> StepContext {
         StepContext {
             now,
@@ -120,9 +121,9 @@ impl Server {
     }
 }
 
-/// Servers 1 to n and the network between them. Disks need no time unless one is
-/// [stuck](Cluster::stuck). Time passes only when a test advances it. A message stays on the wire
-/// until it is delivered or lost.
+/// Servers 1 to n and the network between them. Disk writes complete instantly unless the disk is
+/// [stuck](Cluster::stuck). Time passes only when a test advances it. A message stays in `wire`
+/// until it is delivered or dropped.
 pub struct Cluster {
     pub now: Time,
     /// The messages in transit, in the order in which they were sent.
@@ -133,11 +134,11 @@ pub struct Cluster {
     pub stuck: Option<u64>,
     /// The server whose state machine applies nothing.
     pub lagging: Option<u64>,
-    /// The servers whose messages, in both directions, are lost by [`run`](Cluster::run).
+    /// The isolated servers: [`run`](Cluster::run) drops all messages from and to them.
     pub cut: Vec<u64>,
-    /// Whether transports report every process as ended, by mistake.
+    /// If true, every failure detector probe reports the leader as dead, even if it is running.
     pub wrong_answers: bool,
-    /// How often servers have asked their transports whether a process has ended.
+    /// The number of failure detector probes that the servers have made.
     pub questions: usize,
     /// The number of restarts.
     lives: u64,
@@ -155,8 +156,8 @@ impl Cluster {
         Cluster::with_logs(n, change, |_| Vec::new())
     }
 
-    /// Like [`with`](Cluster::with), with logs whose entries have these terms. Every server starts
-    /// in the latest term of its log.
+    /// Like [`with`](Cluster::with), but `terms(id)` gives the terms of the entries in each
+    /// server's initial log. Every server starts in the latest term of its log.
     pub fn with_logs(
         n: u64,
         change: impl Fn(&mut Settings),
@@ -249,13 +250,13 @@ impl Cluster {
         self.now = self.now + by;
     }
 
-    /// Advances the time to this server's election timeout, and runs it.
+    /// Advances the time to this server's election timeout, and starts its campaign.
     pub fn time_out(&mut self, id: u64) {
         self.now = self.now.max(self.deadline(id));
         self.step(id, Server::campaign);
     }
 
-    /// Advances the time to this leader's next heartbeat, and runs it.
+    /// Advances the time until this leader's next heartbeat is due, and sends the heartbeat.
     pub fn heartbeat(&mut self, id: u64) {
         let due = self.raft(id).heartbeat_due();
         self.now = self.now.max(due.expect("it leads"));
@@ -267,7 +268,7 @@ impl Cluster {
         self.step(id, Server::count_votes);
     }
 
-    /// Ends the failure of a stuck disk.
+    /// Unblocks the stuck disk of server `id`, and completes its pending writes.
     pub fn release(&mut self, id: u64) {
         self.stuck = None;
         self.step(id, |_, _| {});
@@ -319,8 +320,8 @@ impl Cluster {
         self.deliver_without(&[]);
     }
 
-    /// Delivers only the vote requests of this candidate and the replies. It becomes leader, but no
-    /// other server knows.
+    /// Delivers only vote requests and their replies, and asserts that `candidate` wins. The other
+    /// servers do not yet learn that it is the leader.
     pub fn deliver_votes(&mut self, candidate: u64) {
         let vote =
             |m: &Message| matches!(m.body, Body::RequestVote { .. } | Body::VoteReply { .. });
@@ -336,12 +337,12 @@ impl Cluster {
         self.step(id, |server, _| server.finish_write());
     }
 
-    /// Loses all matching messages.
+    /// Drops the messages in transit for which `fits` returns true.
     pub fn lose(&mut self, fits: impl Fn(&Message) -> bool) {
         self.wire.retain(|message| !fits(message));
     }
 
-    /// Delivers all messages except those from or to the servers in `cut`.
+    /// Delivers all messages, but drops those from or to the servers in `cut`.
     pub fn deliver_without(&mut self, cut: &[u64]) {
         while !self.wire.is_empty() {
             let message = self.wire.remove(0);
@@ -412,8 +413,8 @@ impl Cluster {
         assert_eq!(self.role(id), RoleKind::Leader, "server {id} is elected");
     }
 
-    /// Runs all timers and messages in order of time until `end`. Each message needs `delay`. The
-    /// servers in `down` do nothing.
+    /// Fires timers and delivers messages in chronological order until `end`. Each message takes
+    /// `delay` to arrive. The servers in `down` do nothing.
     pub fn run(&mut self, delay: Duration, end: Time, down: &[u64]) {
         let mut wire: Vec<(Time, Message)> = Vec::new();
         let (mut moved, mut still) = (self.now, 0);
@@ -452,7 +453,8 @@ impl Cluster {
         }
     }
 
-    /// Answers the question of this server about its leader's process, as a transport does.
+    /// Answers this server's pending failure detector probe, as a transport would. The leader is
+    /// reported dead if it is in `down`, or if `wrong_answers` is set.
     fn answer_check(&mut self, id: u64, down: &[u64]) {
         let server = self.servers.get_mut(&id).expect("the server exists");
         let Some(check) = server.asked.take() else {
@@ -464,7 +466,8 @@ impl Cluster {
         }
     }
 
-    /// Reports the end of a process. Returns whether this server takes its leader for ended.
+    /// Tells server `id` that the probed process has exited. Returns whether the server now
+    /// considers its leader dead.
     pub fn process_ended(&mut self, id: u64, check: ProcessCheck) -> bool {
         self.with_raft(id, |raft, at| raft.process_ended(at, check))
     }
@@ -475,7 +478,8 @@ impl Cluster {
         let server = self.servers.get_mut(&id).expect("the server exists");
         let before = server.raft.before();
         section(server, self.now);
-        // One step can decide at most a pre-vote and then the election.
+        // Counting votes can produce more writes and messages, which need another pass. That
+        // happens at most twice: once for the pre-vote and once for the election.
         for _ in 0..3 {
             let checked = server.raft.check_transition(&before);
             checked
@@ -528,7 +532,8 @@ impl Server {
             return self.raft.retry(at);
         }
         if self.raft.process_check_due().is_some_and(|due| due <= now) {
-            // Without a random number, so that the others are the same as without questions.
+            // Do not draw a random number here, so that enabling the failure detector does not
+            // change the server's later random choices.
             self.asked = self.raft.check_process(StepContext { now, random: 0 });
             return;
         }
@@ -549,7 +554,7 @@ pub fn settings(id: u64, n: u64) -> Settings {
     settings
 }
 
-/// Switches on what protects a leader from disruption: pre-vote and check-quorum.
+/// Enables pre-vote and check-quorum, which protect a leader from disruption.
 pub fn protected(settings: &mut Settings) {
     settings.pre_vote = true;
     settings.check_quorum = true;
@@ -574,7 +579,8 @@ pub fn log(terms: &[u64]) -> Log {
     entries(terms).into_iter().collect()
 }
 
-/// A disk with a log of these terms. The stored term is the latest one.
+/// Disk contents with one log entry for each of `terms`. The current term is that of the last
+/// entry.
 pub fn stored(terms: &[u64]) -> Stored {
     let disk = HardState {
         term: log(terms).last().term,
@@ -615,7 +621,8 @@ pub fn heartbeat() -> Body {
     append(&[], &[], 0)
 }
 
-/// AppendEntries with entries of the terms `new`, which follow a log of the terms `prev`.
+/// An AppendEntries request. `new` lists the terms of its entries, and `prev` lists the terms of
+/// all earlier entries in the leader's log.
 pub fn append(prev: &[u64], new: &[u64], commit: u64) -> Body {
     Body::AppendEntries {
         prev: last(prev),

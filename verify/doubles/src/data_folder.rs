@@ -9,21 +9,21 @@ use biglock::{
     Storage, Stored, Term, Time,
 };
 
-/// The file with the numbers of the latest writes.
+/// The file that holds the sequence numbers of the last started and last acknowledged log writes.
 pub const WRITES: &str = "biglock.writes";
 
-/// The storage of this node.
+/// Opens `folder` as the data directory of node `id`.
 pub fn open(folder: &Path, id: u64) -> DiskStorage {
     DiskStorage::open(folder, id).unwrap()
 }
 
-/// Why this node cannot open the directory.
+/// Expects opening `folder` as node `id` to fail, and returns the error message.
 pub fn refusal(folder: &Path, id: u64) -> String {
     DiskStorage::open(folder, id).unwrap_err().to_string()
 }
 
-/// Checks that opening the directory fails with an error that has these parts and names the file
-/// `log`, which must stay as it is.
+/// Asserts that opening the directory fails, and leaves the file `log` unchanged. The error message
+/// must contain that file's name and every string in `parts`.
 #[track_caller]
 pub fn assert_refused(folder: &Path, log: &str, parts: &[&str]) {
     let before = fs::read(folder.join(log)).unwrap();
@@ -90,7 +90,7 @@ pub fn vote(storage: &mut DiskStorage, hard_state: HardState) {
     write(storage, &Batch::new(hard_state));
 }
 
-/// The writes that leave a snapshot up to entry 2, and the entries 3, 4 and 5.
+/// Two batches that, written in order, leave a snapshot up to index 2 followed by entries 3 to 5.
 pub fn log_and_snapshot() -> [Batch; 2] {
     let entries = ["one", "two", "three", "four", "five"].map(|command| entry(1, command));
     let vote = Batch::new(state(2, Some(1)));

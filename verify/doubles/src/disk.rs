@@ -34,14 +34,14 @@ enum Change {
 
 type Names = BTreeMap<String, usize>;
 
-/// The files as a process finds them, and as the disk has them.
+/// Two views of the directory: what a process reads through the page cache, and what is durable.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct State {
     files: Vec<Arc<Vec<u8>>>,
     names: Names,
     durable_files: Vec<Arc<Vec<u8>>>,
     durable_names: Names,
-    /// In order.
+    /// The changes that have not been fsynced, oldest first.
     pending: Vec<Change>,
     /// The seed of the latest random number.
     drawn: u64,
@@ -53,7 +53,8 @@ impl State {
         self.pending.len()
     }
 
-    /// Whether the pending change with this number is one of a name.
+    /// Whether the pending change at index `number` creates, renames or removes a file, rather than
+    /// changing a file's contents.
     pub fn changes_name(&self, number: usize) -> bool {
         !matches!(
             self.pending[number],
@@ -61,7 +62,8 @@ impl State {
         )
     }
 
-    /// Whether a process that starts finds the same, now and after a crash of the machine.
+    /// Whether a new process would see the same files in both states, with or without a power
+    /// failure first. If either state has pending changes, the two must be exactly equal.
     pub fn is_like(&self, other: &State) -> bool {
         if self.pending() + other.pending() > 0 {
             return self == other;
@@ -82,7 +84,7 @@ impl State {
         self.pending.iter().map(length).sum()
     }
 
-    /// The bytes of all files, also of those that lost their name.
+    /// The total size of all files in bytes, including unlinked files.
     pub fn bytes(&self) -> usize {
         self.files.iter().map(|file| file.len()).sum()
     }
@@ -108,7 +110,8 @@ impl State {
         self.pending.push(Change::Write { file, offset, data });
     }
 
-    /// The disk after a crash of the machine that kept these sectors of these changes.
+    /// Returns the state after a power failure. `kept(change, sector)` decides whether a sector of
+    /// a pending change has reached the disk. A change other than a write has only sector 0.
     pub fn crashed(&self, kept: impl Fn(usize, usize) -> bool) -> State {
         let (mut files, mut names) = (self.durable_files.clone(), self.durable_names.clone());
         for (number, change) in self.pending.iter().enumerate() {
@@ -171,15 +174,15 @@ fn change_names(names: &mut Names, change: &Change) {
 #[derive(Debug, Default)]
 struct Disk {
     state: State,
-    /// The state before each sync, once it was requested.
+    /// The state before each fsync. `None` until `FakeDisk::take_tape` starts the recording.
     tape: Option<Vec<State>>,
     /// Each state in which a kill could leave the directory, during `FakeDisk::states_during`.
     steps: Option<Vec<State>>,
     /// Whether the latest file operation was a directory fsync that failed.
     skips_step: bool,
-    /// How many more syncs succeed.
+    /// How many more fsyncs succeed. `None` means no limit.
     syncs: Option<usize>,
-    /// How many bytes have room.
+    /// The size of the disk in bytes. `None` means no limit.
     capacity: Option<usize>,
     /// The files that are open, once for each handle.
     open: Vec<usize>,
@@ -200,7 +203,7 @@ impl Disk {
     }
 }
 
-/// The directory. Clones are the same directory.
+/// A handle to an in-memory directory. Clones share the same directory.
 #[derive(Clone, Debug, Default)]
 pub struct FakeDisk(Arc<Mutex<Disk>>);
 
@@ -222,11 +225,11 @@ impl FakeDisk {
         })
     }
 
-    /// This disk as the next process finds it, if the present one leaves it in `state`. It keeps
-    /// its capacity, but fsyncs work again, and the old process can no longer change it.
+    /// Returns the disk that a restarted process sees if the current process exits in `state`. The
+    /// capacity is kept, but fsyncs work again, and the old process cannot change the new disk.
     pub fn after_exit(&self, state: State) -> FakeDisk {
         let next = FakeDisk::new(state);
-        // A power failure may have brought deleted files back.
+        // A power failure can bring deleted files back, so raise the capacity if they do not fit.
         let used = next.disk().used();
         next.disk().capacity = self.disk().capacity.map(|capacity| capacity.max(used));
         next
@@ -235,8 +238,8 @@ impl FakeDisk {
     /// Runs `work`, and returns each state in which a kill could have left the directory: before
     /// every file operation, in the middle of writes, and at the end.
     ///
-    /// A kill does not keep the storage from noting that a directory fsync has failed. The manual
-    /// states that case as a limit.
+    /// The state just after a failed directory fsync is omitted, because a kill there would prevent
+    /// the storage from recording the failure. `docs/design.md` lists this as a known limit.
     pub fn states_during(&self, work: impl FnOnce()) -> Vec<State> {
         self.disk().steps = Some(Vec::new());
         work();
@@ -256,7 +259,7 @@ impl FakeDisk {
         }
     }
 
-    /// Locks the disk for a file operation that changes it.
+    /// Locks the disk for a modifying file operation, and records the state for `states_during`.
     fn begin_step(&self) -> MutexGuard<'_, Disk> {
         let mut disk = self.disk();
         if !std::mem::take(&mut disk.skips_step) {
@@ -279,7 +282,7 @@ impl FakeDisk {
         self.disk().tape.replace(Vec::new()).unwrap_or_default()
     }
 
-    /// After this many fsyncs, every further one fails. `None` mends the disk.
+    /// Lets `syncs` more fsyncs succeed, and fails all later ones. `None` makes fsyncs work again.
     pub fn fail_after(&self, syncs: Option<usize>) {
         self.disk().syncs = syncs;
     }
@@ -296,7 +299,7 @@ impl FakeDisk {
         disk.capacity.map(|capacity| capacity - disk.used())
     }
 
-    /// The number of the file with this name. It stays when the file is renamed.
+    /// The number that identifies the file `name`. Like an inode number, it survives a rename.
     pub fn file(&self, name: &str) -> Option<usize> {
         self.disk().state.names.get(name).copied()
     }
@@ -324,7 +327,7 @@ impl FakeDisk {
         let (synced, rest) = pending.into_iter().partition(which);
         disk.state.pending = rest;
         match &mut disk.syncs {
-            // Some file systems notice only in a sync that they are full.
+            // Some file systems do not report a full disk until the fsync.
             Some(0) if disk.capacity.is_some() => return Err(io::ErrorKind::StorageFull.into()),
             Some(0) => return Err(io::Error::other("the disk is gone")),
             Some(left) => *left -= 1,
@@ -382,7 +385,8 @@ impl Folder for FakeDisk {
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
         let mut disk = self.begin_step();
         let state = &mut disk.state;
-        // An existing file is emptied. A new one behaves the same, because both may be lost.
+        // A real file system would truncate an existing file. Replacing it with a new file has the
+        // same effect, because a power failure can undo either change.
         let file = state.files.len();
         state.files.push(Arc::default());
         state.durable_files.push(Arc::default());
@@ -472,8 +476,9 @@ impl Write for Open {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let data = &data[..data.len().min(fitting)];
-        // A kill tears a write at a page boundary. With slightly different data before it, any
-        // write could span one, except for a small write at the start of a file.
+        // Also record a torn write. A real kill tears a write only at a page boundary, but almost
+        // any write could cross one if the earlier data had a different length. The exception is a
+        // small write at the start of a file.
         if let Some(steps) = disk
             .steps
             .as_mut()

@@ -10,7 +10,7 @@ use biglock::codec::{self, Malformed};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// One value, as some releases wrote it.
+/// One line of `samples.txt`: a value as certain releases encoded it.
 pub struct Sample {
     /// The releases that wrote it.
     pub releases: &'static str,
@@ -23,7 +23,8 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Whether this is a batch in the layout that is only read.
+    /// Whether this is a `Batch` in the layout of release 0.1.0, which is still decoded but no
+    /// longer written.
     pub fn is_former_batch(&self) -> bool {
         (self.name, self.releases) == ("Batch", "0.1.0")
     }
@@ -50,14 +51,14 @@ pub fn samples(text: &'static str) -> Vec<Sample> {
         .collect()
 }
 
-/// Checks samples, and remembers their types.
+/// Checks the samples type by type, and tracks which types have been checked.
 pub struct Checks {
     samples: Vec<Sample>,
     checked: BTreeSet<String>,
 }
 
 impl Checks {
-    /// No type is checked yet.
+    /// Creates a checker for `samples`, with no type checked yet.
     pub fn of(samples: Vec<Sample>) -> Checks {
         Checks {
             samples,
@@ -65,7 +66,8 @@ impl Checks {
         }
     }
 
-    /// Checks all samples of a type. There must be one, and for an enum one of each variant.
+    /// Checks that all samples of `T` still decode and encode as recorded. `T` must have at least
+    /// one sample, and an enum must have a sample of each variant.
     pub fn check<T: Serialize + DeserializeOwned>(&mut self) {
         let path = type_name::<T>().split('<').next().unwrap();
         let name = path.rsplit("::").next().unwrap();
@@ -90,13 +92,14 @@ impl Checks {
         self.checked.insert(name.into());
     }
 
-    /// Counts a type as checked that is public only for other packages of the library.
+    /// Marks the type `name` as checked without requiring samples. Use this for a type that is
+    /// public only because other Biglock packages need it.
     pub fn exempt(&mut self, name: &str) {
         self.checked.insert(name.into());
     }
 
-    /// Fails if a type of the library or of the samples was not checked. The library has all
-    /// packages in `folder`.
+    /// Asserts that every type with a sample was checked, and so was every public serialisable type
+    /// in the packages under `folder`.
     pub fn assert_complete(self, folder: &str) {
         let source = source_of(Path::new(folder));
         assert_eq!(
@@ -123,7 +126,7 @@ fn check_sample<T: Serialize + DeserializeOwned>(sample: &Sample) {
         assert_eq!(encoded, *bytes, "{name} {json}");
         assert_eq!(serde_json::to_string(&from_json).unwrap(), *json, "{name}");
     }
-    // Batches have tests of their own for this.
+    // Truncated input and trailing bytes must be rejected. `Batch` has separate tests for this.
     if *name != "Batch" {
         let error = |bytes: &[u8]| codec::decode::<T>(bytes).err();
         for length in 0..bytes.len() {
@@ -141,7 +144,8 @@ fn check_sample<T: Serialize + DeserializeOwned>(sample: &Sample) {
     }
 }
 
-/// The variants of an enum, which serde lists when it meets an unknown one. Empty for other types.
+/// Returns the variant names of the enum `T`, parsed from serde's "unknown variant" error message.
+/// The list is empty if `T` is not an enum.
 fn variants<T: DeserializeOwned>() -> Vec<String> {
     let error = serde_json::from_str::<T>("\"?\"").err();
     let error = error.map(|error| error.to_string()).unwrap_or_default();
@@ -153,7 +157,7 @@ fn variants<T: DeserializeOwned>() -> Vec<String> {
         .collect()
 }
 
-/// All source of the libraries in a folder, without that of programs, tests and examples.
+/// Concatenates all Rust source files under `path`, except for binaries, tests and examples.
 fn source_of(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default();
     if name.as_encoded_bytes().starts_with(b".") {

@@ -13,7 +13,7 @@ use crate::steps::Hold;
 /// A gate opens after this time, so that a failed test can drop its nodes.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// A closed gate: the end for the test, and the end for the threads.
+/// Creates a closed gate. The test keeps the `Opener`, and the threads to block wait at the `Gate`.
 pub fn gate<T>() -> (Opener<T>, Gate<T>) {
     let state = Mutex::new(State {
         passes: VecDeque::new(),
@@ -25,10 +25,10 @@ pub fn gate<T>() -> (Opener<T>, Gate<T>) {
     (Opener(shared.clone()), Gate(shared))
 }
 
-/// Lets threads pass a gate. When it is dropped, the gate stays open.
+/// Lets threads pass a gate. Dropping the `Opener` opens the gate permanently.
 pub struct Opener<T>(Arc<Shared<T>>);
 
-/// Holds each thread that arrives. Clones are the same gate.
+/// Blocks each thread that calls `wait`. Clones share the same gate.
 pub struct Gate<T>(Arc<Shared<T>>);
 
 struct Shared<T> {
@@ -37,14 +37,15 @@ struct Shared<T> {
 }
 
 struct State<T> {
-    /// Each lets one thread continue.
+    /// The values sent by the `Opener`. Each value lets one thread pass.
     passes: VecDeque<T>,
     is_open: bool,
     holds: Vec<Hold>,
 }
 
 impl<T> Shared<T> {
-    /// The waiting threads count as busy when this returns, however late they wake.
+    /// Applies `change`, and wakes the waiting threads. They are marked as busy right away, so that
+    /// the test cannot advance the clock before the OS has scheduled them.
     fn change(&self, change: impl FnOnce(&mut State<T>)) {
         let mut state = self.state.lock().unwrap();
         change(&mut state);
@@ -54,7 +55,8 @@ impl<T> Shared<T> {
 }
 
 impl<T> Opener<T> {
-    /// Lets one thread pass with this value, now or when it arrives.
+    /// Lets one thread pass, whether it is already waiting or arrives later. Its `wait` returns
+    /// `value`.
     pub fn send(&self, value: T) {
         self.0.change(|state| state.passes.push_back(value));
     }
@@ -67,7 +69,8 @@ impl<T> Drop for Opener<T> {
 }
 
 impl<T> Gate<T> {
-    /// Waits for the next value. Returns `None` if the gate is open and has none.
+    /// Blocks until the `Opener` sends a value. Returns `None` if the gate is permanently open and
+    /// no value is queued.
     pub fn wait(&self) -> Option<T> {
         let is_held = |state: &mut State<T>| {
             let is_held = state.passes.is_empty() && !state.is_open;

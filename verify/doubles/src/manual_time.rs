@@ -16,11 +16,11 @@ use biglock::{Node, Outside, Time};
 
 use crate::steps::Steps;
 
-/// Only a thread that hangs is busy for this long.
+/// How long to wait for a node to become idle. A thread that is busy for longer is considered hung.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Lets the node finish its work, sets its clock to `millis` after the start, and lets it do all
-/// that is due then.
+/// Waits until the node is idle, sets its clock to `millis` milliseconds after the start, and waits
+/// until it has finished all the work that became due.
 ///
 /// # Panics
 /// As [`settle`].
@@ -31,7 +31,7 @@ pub fn tick(node: &Node, millis: u64) {
     settle(node);
 }
 
-/// Waits until the node rests. A message that is on its way may give it new work.
+/// Waits until all of the node's threads are idle. A message in transit may still wake them later.
 ///
 /// # Panics
 /// If a thread stays busy, or blocks elsewhere than at a gate.
@@ -43,7 +43,7 @@ pub fn settle(node: &Node) {
     );
 }
 
-/// Waits until all nodes of a cluster rest, and have handled each message that they have sent.
+/// Waits until all nodes of a cluster are idle, and every message sent has been handled.
 ///
 /// # Panics
 /// As [`settle`], and if a message was lost since the nodes started.
@@ -51,17 +51,19 @@ pub fn settle_cluster<'a>(nodes: impl IntoIterator<Item = &'a Node>) {
     let nodes = Vec::from_iter(nodes);
     let pause = Duration::from_millis(1);
     for _ in 0..LIMIT.as_millis() / pause.as_millis() {
-        // In this order: if the sums are equal, no message was on its way during the other steps.
+        // Read the received counts first and the sent counts last. If the totals are then equal, no
+        // message was in transit during the checks in between.
         let received = nodes.iter().map(|node| node.metrics().messages_received);
         let received: u64 = received.sum();
-        // A receiver writes term and vote itself, and its replies count as sent only afterwards.
+        // A transport's receiving thread, which `settle` does not see, may be writing the term and
+        // vote. Its replies are counted as sent only after that write, so wait for it too.
         let is_written = nodes.iter().all(|node| is_durable(node));
         nodes.iter().for_each(|node| settle(node));
         let sent = nodes.iter().map(|node| node.metrics().messages_sent);
         if is_written && received == sent.sum::<u64>() {
             return;
         }
-        // The threads of a transport report no event.
+        // Poll, because a transport's threads do not signal when they are done.
         std::thread::park_timeout(pause);
     }
     panic!("the cluster does not rest: a message is lost, or a write does not end");

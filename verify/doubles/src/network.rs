@@ -8,16 +8,17 @@ use std::time::Duration;
 use biglock::lock::{Guarded, Monitor};
 use biglock::{Clock, Outside, Time};
 
-/// One direction of a link. Datagrams cross it in their order. By default, they take no time.
+/// One direction of a link. Datagrams arrive in the order sent, and by default without any delay.
 #[derive(Debug, Default)]
 pub struct Link {
     /// The time for which each byte occupies the link.
     pub byte_time: Duration,
-    /// The further time until a datagram arrives.
+    /// The propagation delay, which is added to the queueing and transmission time.
     pub delay: Duration,
-    /// The bytes that still pass at once before `byte_time` applies, as with a token bucket.
+    /// The remaining burst allowance, as in a token bucket: this many bytes pass before `byte_time`
+    /// applies.
     pub burst: usize,
-    /// When the link has sent all that waits.
+    /// When the link will have transmitted all queued datagrams.
     free: Time,
 }
 
@@ -30,15 +31,16 @@ impl Link {
         self.free + self.delay
     }
 
-    /// How long a further datagram would wait in the queue.
+    /// How long a datagram sent at `now` would wait in the queue.
     pub fn backlog(&self, now: Time) -> Duration {
         self.free.since(now)
     }
 }
 
-/// The clock, and the future events. Events of the same time keep their order.
+/// A virtual clock and a queue of future events. Simultaneous events occur in the order in which
+/// they were scheduled.
 pub struct VirtualNetwork<Event> {
-    /// Only a monitor can move a manual clock.
+    /// Holds the clock. A manual clock can only be advanced through a `Monitor`.
     time: Monitor<NoState>,
     events: BTreeMap<(Time, u64), Event>,
     scheduled: u64,
@@ -65,18 +67,19 @@ impl<Event> VirtualNetwork<Event> {
         self.time.clock().now()
     }
 
-    /// Lets an event happen at this time.
+    /// Schedules `event` for `time`.
     pub fn schedule(&mut self, time: Time, event: Event) {
         self.scheduled += 1;
         self.events.insert((time, self.scheduled), event);
     }
 
-    /// Lets an event happen when a datagram of this length has crossed the link.
+    /// Sends a datagram of `length` bytes over `link`, and schedules `arrival` for when it arrives.
     pub fn send(&mut self, link: &mut Link, length: usize, arrival: Event) {
         self.schedule(link.carry(self.now(), length), arrival);
     }
 
-    /// Moves the clock to the next event and returns it. If none is due by `until`, moves it there.
+    /// Advances the clock to the next event, and returns that event. If no event is due by `until`,
+    /// advances the clock to `until` and returns `None`.
     pub fn advance(&mut self, until: Time) -> Option<Event> {
         let next = self.events.first_entry().filter(|it| it.key().0 <= until);
         let time = next.as_ref().map_or(until, |it| it.key().0);

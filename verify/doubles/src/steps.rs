@@ -11,19 +11,20 @@ use biglock::Node;
 use biglock::lock::{Activity, Observer, Step};
 use biglock::node::NodeState;
 
-/// The threads of every node, and the further ones of a node with snapshots in files.
+/// Every node has the `THREADS`. A node that stores snapshots in files also has the `FILE_THREADS`.
 const THREADS: [&str; 4] = ["election", "leader", "disk", "apply"];
 const FILE_THREADS: [&str; 2] = ["snapshot", "transfer"];
 
-/// The observers of all nodes, each with the address of what the node's threads share.
+/// The `Steps` of every observed node, keyed by the memory address of the node's shared internals.
 static OBSERVERS: Mutex<Vec<(usize, Weak<Steps>)>> = Mutex::new(Vec::new());
 
 thread_local! {
-    /// Set in a thread of a node, at its first step.
+    /// The node and name of the current thread. Set when one of a node's own threads is first
+    /// observed.
     static OWN: OnceCell<OwnThread> = const { OnceCell::new() };
 }
 
-/// What the threads of one node have done last.
+/// The latest activity of each thread of one node.
 #[derive(Default)]
 pub(crate) struct Steps {
     threads: Mutex<Threads>,
@@ -34,14 +35,15 @@ pub(crate) struct Steps {
 struct Threads {
     /// The latest step of each thread that has entered the monitor.
     latest: Vec<(ThreadId, &'static str, Activity)>,
-    /// The threads that sleep and were not woken, are held at a gate, or have ended. `Activity`
-    /// cannot show that: a woken thread waits until the system runs it.
+    /// The idle threads: those that are asleep with no wake-up pending, are blocked at a gate, or
+    /// have exited. `Activity` is not enough to tell, because a woken thread still appears to be
+    /// waiting until the OS schedules it.
     resting: BTreeSet<&'static str>,
     has_files: bool,
 }
 
 impl Threads {
-    /// The node's own threads that do not rest, also those that have not begun.
+    /// The node's own threads that are not idle, including those that have not started yet.
     fn busy(&self) -> impl Iterator<Item = &'static str> {
         let further = FILE_THREADS.into_iter().filter(|_| self.has_files);
         let all = THREADS.into_iter().chain(further);
@@ -67,13 +69,14 @@ impl Steps {
         found.find_map(|(_, steps)| steps.upgrade())
     }
 
-    /// What [`Node::threads`] returns, for a node that the test owns and may be dropping.
+    /// Returns the same information as [`Node::threads`], but without access to the `Node`, which
+    /// the test owns and may be dropping.
     pub(crate) fn activities(&self) -> Vec<(&'static str, Activity)> {
         let all = &self.threads.lock().unwrap().latest;
         all.iter().map(|&(_, name, does)| (name, does)).collect()
     }
 
-    /// Waits until all threads of the node rest. Returns those that do not after `limit`.
+    /// Waits up to `limit` for all of the node's threads to be idle. Returns those still busy.
     pub(crate) fn await_rest(&self, limit: Duration) -> Vec<&'static str> {
         let is_busy = |threads: &mut Threads| threads.busy().next().is_some();
         let threads = self.threads.lock().unwrap();
@@ -106,7 +109,8 @@ impl Observer<NodeState> for NodeObserver {
     ) {
         let steps = &self.0;
         if THREADS.contains(&thread) || FILE_THREADS.contains(&thread) {
-            // Only the first step counts: on a direct network, the thread also enters other nodes.
+            // A thread belongs to the first node that observes it. With `LocalNetwork::direct`, it
+            // later also takes the locks of other nodes to deliver messages.
             let own = || OwnThread(Arc::downgrade(steps), thread);
             OWN.with(|cell| _ = cell.get_or_init(own));
         }
@@ -124,7 +128,8 @@ impl Observer<NodeState> for NodeObserver {
             None => threads.latest.push(latest),
         }
         drop(threads);
-        // A section wakes the others before its own thread sleeps, so work is never hidden.
+        // A thread reports the threads that it wakes before it reports its own wait. So the node
+        // never appears idle while work is passing from one thread to another.
         match step {
             Step::Waits(_) => steps.set_resting(thread, true),
             Step::Wakes(woken) => steps.set_resting(woken, false),
@@ -134,7 +139,7 @@ impl Observer<NodeState> for NodeObserver {
     }
 }
 
-/// A thread of a node, by its name. It is dropped when the thread ends.
+/// A thread-local guard with the thread's node and name. It marks the thread as idle on exit.
 struct OwnThread(Weak<Steps>, &'static str);
 
 impl Drop for OwnThread {
@@ -145,11 +150,11 @@ impl Drop for OwnThread {
     }
 }
 
-/// A thread of a node rests until this value is dropped.
+/// A guard that marks one of a node's threads as idle while the thread is blocked at a gate.
 pub(crate) struct Hold(Arc<Steps>, &'static str);
 
 impl Hold {
-    /// `None` if the current thread belongs to no observed node.
+    /// Marks the current thread as idle. Returns `None` if it does not belong to an observed node.
     pub(crate) fn of_this_thread() -> Option<Hold> {
         OWN.with(|cell| {
             let OwnThread(steps, thread) = cell.get()?;

@@ -5,8 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use biglock::raft::Identity;
 use biglock::{Batch, LogReader, Outside, SnapshotStore, Storage, StorageError, Stored};
 
-/// A storage in memory that outlives its node: clones share the contents. It is not instant, so the
-/// disk thread writes to it. It has an identity if its contents have one.
+/// An in-memory storage that outlives its node, because clones share the contents.
+///
+/// `is_instant` returns false, so writes go through the node's disk thread. `identity` returns the
+/// identity in the contents, if any.
 #[derive(Clone, Debug, Default)]
 pub struct SharedStorage(Arc<Mutex<Stored>>);
 
@@ -40,14 +42,15 @@ impl Storage for SharedStorage {
 type LoadHook = dyn FnMut(&mut dyn Storage, &Outside) -> Result<Stored, StorageError> + Send;
 type WriteHook = dyn FnMut(&mut dyn Storage, &Outside, Batch) -> Result<(), StorageError> + Send;
 
-/// Wraps a storage. A hook runs in place of a method, and calls the inner storage if it wants to.
+/// Wraps a storage so that a test can replace `load` and `write` with hooks. Each hook is given the
+/// inner storage, and may forward the call to it.
 pub struct HookedStorage {
     inner: Box<dyn Storage>,
     load: Box<LoadHook>,
     write: Box<WriteHook>,
     is_instant: bool,
     has_identity: bool,
-    /// Whether it forwards the snapshot store, the log reader and the release of locks.
+    /// Whether `snapshot_store`, `log_reader` and `release_locks` are forwarded to `inner`.
     has_files: bool,
 }
 

@@ -8,10 +8,11 @@ use std::fmt::Debug;
 
 const VARIABLE: &str = "BIGLOCK_FULL_TESTS";
 
-/// Returns a cell's value in each dimension of its table. Values are compared by their debug text.
+/// Returns the parameters of a test case (a *cell* of a test matrix), one for each dimension.
+/// Values are compared by their `Debug` output.
 pub type Dimensions<Cell, const N: usize> = fn(&Cell) -> [&dyn Debug; N];
 
-/// Whether the sweeps run at full depth.
+/// Whether the sweeps run every case, rather than a sample.
 ///
 /// # Panics
 /// If `BIGLOCK_FULL_TESTS` is not `1`, `0`, empty or unset.
@@ -27,7 +28,7 @@ fn parse(value: &OsStr) -> bool {
     }
 }
 
-/// Returns all cells at full depth, and otherwise a [`sample`].
+/// Returns all test cases if `BIGLOCK_FULL_TESTS=1` is set, and otherwise a [`sample`].
 pub fn select<Cell, const N: usize>(
     cells: impl IntoIterator<Item = Cell>,
     at_least: usize,
@@ -40,14 +41,15 @@ pub fn select<Cell, const N: usize>(
     }
 }
 
-/// Picks `at_least` cells, and then more until every value of every dimension occurs. The same
-/// table always gives the same sample.
+/// Picks `at_least` test cases from `cells`, and then more until every value of every dimension
+/// occurs. The same input always gives the same sample.
 pub fn sample<Cell, const N: usize>(
     cells: impl IntoIterator<Item = Cell>,
     at_least: usize,
     dimensions: Dimensions<Cell, N>,
 ) -> Vec<Cell> {
-    // Unlike a stride, a shuffle cannot alias with the size of a dimension.
+    // Shuffle instead of taking every nth case, which would keep picking the same value of a
+    // dimension whose size divides n.
     let mut cells = Vec::from_iter(cells);
     fastrand::Rng::with_seed(1).shuffle(&mut cells);
     let (mut sample, mut seen) = (Vec::new(), BTreeSet::new());

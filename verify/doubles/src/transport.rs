@@ -8,8 +8,8 @@ type SendHook = dyn Fn(&dyn Transport, &Outside, &[Message]) + Send + Sync;
 type MembersHook = dyn Fn(&Members) + Send + Sync;
 type AddressHook = dyn Fn(NodeId, &str) -> Result<(), String> + Send + Sync;
 
-/// Wraps a transport. A hook runs in place of a method. Those of `start` and `send` get the inner
-/// transport, and call it if they want to.
+/// Wraps a transport so that a test can replace its methods with hooks. The hooks for `start` and
+/// `send` are given the inner transport, and may forward the call to it.
 pub struct HookedTransport {
     inner: Box<dyn Transport>,
     start: Box<StartHook>,
@@ -38,7 +38,7 @@ impl HookedTransport {
         }
     }
 
-    /// Delivers nothing, and drops its inbox and all messages.
+    /// Creates a transport that receives nothing, and drops its inbox and all outgoing messages.
     pub fn unconnected() -> HookedTransport {
         HookedTransport::new(Unconnected)
     }

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// A socket on loopback whose thread passes each datagram to a hook, until this is dropped. The
-/// drop repeats a panic of the hook.
+/// A loopback UDP socket with a thread that passes each datagram to a hook. Dropping the server
+/// stops the thread, and panics if the hook has panicked.
 pub struct FakeServer {
     /// Where it listens.
     pub address: SocketAddr,
@@ -16,7 +16,8 @@ pub struct FakeServer {
 }
 
 impl FakeServer {
-    /// A server. The hook gets the socket for its replies, the datagram and its source.
+    /// Starts a server. `hook` is called with the socket to reply on, the datagram and its source
+    /// address.
     pub fn new(mut hook: impl FnMut(&UdpSocket, &[u8], SocketAddr) + Send + 'static) -> FakeServer {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = socket.local_addr().unwrap();
@@ -40,8 +41,8 @@ impl FakeServer {
         }
     }
 
-    /// A network between `server` and one client. A datagram is lost unless the hook forwards it.
-    /// If the client is not known, it is the latest other source.
+    /// Starts a relay between `server` and one client. A datagram is dropped unless `hook` forwards
+    /// it. If `known_client` is `None`, the client is the most recent sender other than `server`.
     pub fn relay(
         known_client: Option<SocketAddr>,
         server: SocketAddr,
@@ -89,24 +90,24 @@ pub struct Datagram<'a> {
 }
 
 impl Datagram<'_> {
-    /// Sends it on.
+    /// Forwards the datagram unchanged.
     pub fn forward(&self) {
         self.send_on(self.bytes);
     }
 
-    /// Sends these bytes to its receiver.
+    /// Sends `bytes` to the datagram's destination.
     pub fn send_on(&self, bytes: &[u8]) {
         self.send(bytes, self.is_reply);
     }
 
-    /// Sends these bytes to its source.
+    /// Sends `bytes` back to the datagram's sender.
     pub fn send_back(&self, bytes: &[u8]) {
         self.send(bytes, !self.is_reply);
     }
 
     fn send(&self, bytes: &[u8], to_client: bool) {
         let to = if to_client { self.client } else { self.server };
-        // The receiver may have stopped.
+        // Ignore errors, because the receiver may have stopped.
         let _ = self.socket.send_to(bytes, to);
     }
 }

@@ -23,10 +23,10 @@ use biglock::{Config, Node, NodeId, StartError, StateMachine, Storage, ThreadAct
 
 use crate::steps::{NodeObserver, Steps};
 
-/// Far more than any test needs on a busy machine.
+/// The default time limit of a test. It is far more than any test needs, even on a busy machine.
 pub const LIMIT: Duration = Duration::from_secs(300);
 
-/// [`Node::start`] for a watched node.
+/// Starts a node as [`Node::start`] does, and registers its threads with the watchdog.
 pub fn start_node(
     config: Config,
     storage: impl Storage + 'static,
@@ -38,7 +38,8 @@ pub fn start_node(
     })
 }
 
-/// The same for a node that `start` puts together. Its monitor must report to the given observer.
+/// Like `start_node`, but the closure `start` builds the node. It must attach the observer that it
+/// is given to the node's monitor.
 pub fn start_with(
     id: NodeId,
     start: impl FnOnce(Arc<dyn Observer<NodeState>>) -> Result<Node, StartError>,
@@ -51,7 +52,7 @@ pub fn start_with(
     Ok(node)
 }
 
-/// Shares and watches a monitor.
+/// Wraps `monitor` in an `Arc`, and registers its threads with the watchdog.
 pub fn monitor<S: Guarded + 'static>(monitor: Monitor<S>) -> Arc<Monitor<S>>
 where
     Monitor<S>: Send + Sync,
@@ -73,7 +74,7 @@ pub fn watch<T: ?Sized + Send + Sync + 'static>(
     });
 }
 
-/// Watches the current test, and gives it this much time from now on.
+/// Watches the current test, and sets its deadline to `limit` from now.
 pub fn set_limit(limit: Duration) {
     WATCHDOG.with(|cell| cell.get_or_init(Watchdog::start).limit.send(limit).unwrap());
 }
@@ -100,14 +101,15 @@ thread_local! {
 
 struct Watchdog {
     report: Arc<Mutex<Report>>,
-    /// Dropping it ends the thread of the watchdog.
+    /// Sends a new time limit to the watchdog thread. Dropping the sender stops that thread.
     limit: Sender<Duration>,
 }
 
 #[derive(Default)]
 struct Report {
     sources: Vec<Box<dyn Fn() -> String + Send>>,
-    /// A failed test can hang while it drops its nodes. libtest would never print its message.
+    /// The test's latest panic message. If a failed test hangs while dropping its nodes, libtest
+    /// never prints the message, so the watchdog does.
     last_panic: String,
 }
 
@@ -137,7 +139,7 @@ impl Watchdog {
             let report = shared.lock().unwrap();
             let (panic, threads) = (&report.last_panic, report.threads());
             let text = format!("\nwatchdog: {test} did not end in {limit:?}\n{panic}{threads}");
-            // libtest would capture `eprint!`.
+            // Write to stderr directly, because libtest would capture the output of `eprint!`.
             let _ = io::stderr().write_all(text.as_bytes());
             process::exit(101);
         };
