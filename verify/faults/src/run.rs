@@ -47,7 +47,7 @@ use rounds::{Interrupted, Run};
 /// Parses the arguments and runs the test.
 pub fn main() -> ExitCode {
     let args = Args::parse();
-    // A short number, which is easy to type again.
+    // Keep the random seed short, so that it is easy to retype.
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     let seeds = (0..args.jobs).map(|job| seed.wrapping_add(job.into()));
     let result = if args.inside {

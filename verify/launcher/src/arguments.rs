@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::Path;
 
-/// The arguments that run a node with its files in `data`, in every release since 0.1.0. `peers` is
-/// an [`address_list`]. Further flags may follow.
+/// Returns the arguments that run a node with the data directory `data`. Every release since 0.1.0
+/// accepts them. `peers` is an [`address_list`]. The caller may append more flags.
 pub fn node_arguments(
     id: impl Display,
     listen: impl Display,
@@ -22,7 +22,7 @@ pub fn node_arguments(
     ]
 }
 
-/// The numbers of nodes with their addresses, as in `--peers` and `--servers`.
+/// Formats node IDs and addresses as `ID=ADDRESS,...`, for `--peers` and `--servers`.
 pub fn address_list(nodes: impl IntoIterator<Item = (impl Display, impl Display)>) -> String {
     let named = nodes.into_iter().map(|(id, at)| format!("{id}={at}"));
     Vec::from_iter(named).join(",")

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::signal::{Signal, send_signal};
 
-/// The id of each child, and the signal that ends it.
+/// The PID of each child, and the signal to terminate it with.
 static CHILDREN: Mutex<BTreeMap<u32, Signal>> = Mutex::new(BTreeMap::new());
 
 fn children() -> MutexGuard<'static, BTreeMap<u32, Signal>> {
@@ -22,12 +22,14 @@ pub(crate) fn spawn(command: &mut Command, end: Signal) -> io::Result<Child> {
     Ok(child)
 }
 
-/// Call it when a wait has seen the child end: its id may soon belong to another process.
+/// Removes a child from the list. Call this once the child is reaped, because its PID may be
+/// reused.
 pub(crate) fn forget(child: u32) {
     children().remove(&child);
 }
 
-/// As [`Command::output`]. [`end_children`] sends this child SIGTERM, so that it can end its own.
+/// Like [`Command::output`], but registers the child with [`end_children`]. The child gets SIGTERM
+/// rather than SIGKILL, so that it can stop its own children.
 pub fn output(command: &mut Command) -> io::Result<Output> {
     command.stdin(Stdio::null());
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -37,7 +39,8 @@ pub fn output(command: &mut Command) -> io::Result<Output> {
     output
 }
 
-/// Ends all children, also stopped ones, and calls `exit`. No child starts in between.
+/// Signals all children to terminate, including paused ones, and then calls `exit`. The list stays
+/// locked throughout, so no new child can start in between.
 pub fn end_children(exit: impl FnOnce()) {
     let children = children();
     for (&child, &signal) in children.iter() {

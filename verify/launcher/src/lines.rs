@@ -17,7 +17,8 @@ impl Lines {
         Ok(Lines(lines))
     }
 
-    /// Waits for the next line that contains all of `words`. Returns the lines before it, and it.
+    /// Waits for the next line that contains all of `words`. Returns the skipped lines and the
+    /// matching line.
     ///
     /// # Panics
     /// If the output ends or `limit` passes first.
@@ -52,7 +53,7 @@ impl Lines {
     }
 }
 
-/// Starts a thread that passes each line to `on_line`, and ends with the pipe.
+/// Starts a thread that passes each line to `on_line` until the pipe is closed.
 pub(crate) fn read_lines(
     pipe: impl Read + Send + 'static,
     on_line: impl FnMut(String) + Send + 'static,

@@ -6,7 +6,8 @@ use std::process::Command;
 
 use crate::process::Process;
 
-/// A network namespace without a name. It ends when this value and its last process are gone.
+/// A handle to an anonymous network namespace. The kernel destroys the namespace once its last
+/// handle and its last process are gone.
 #[derive(Debug)]
 pub struct Namespace(File);
 
@@ -16,8 +17,8 @@ impl Namespace {
         File::open("/proc/thread-self/ns/net").map(Namespace)
     }
 
-    /// Creates a namespace. `connect` gets the id of a process in it, by which `ip` can name it
-    /// during that call.
+    /// Creates a namespace, and calls `connect` with the PID of a temporary process inside it.
+    /// During that call, `ip` commands can refer to the namespace by this PID.
     pub fn create(connect: impl FnOnce(u32) -> io::Result<()>) -> io::Result<Namespace> {
         let (output, writer) = io::pipe()?;
         let mut holder = Process::start(
@@ -25,7 +26,7 @@ impl Namespace {
                 .args(["--net", "cat"])
                 .stdout(writer),
         )?;
-        // `cat` repeats the line as soon as it runs in the new namespace.
+        // Wait for `cat` to echo a line, which shows that `unshare` has created the namespace.
         holder.write_stdin("ready\n")?;
         if BufReader::new(output).read_line(&mut String::new())? == 0 {
             return Err(io::Error::other("cannot create a network namespace"));
@@ -39,7 +40,7 @@ impl Namespace {
         self.0.try_clone().map(Namespace)
     }
 
-    /// Runs commands of `ip` in this namespace, one on each line.
+    /// Runs `commands`, one per line, through `ip -batch` in this namespace.
     pub fn configure(&self, commands: &str) -> io::Result<()> {
         let mut ip = self.visit(|| Process::start(Command::new("ip").args(["-batch", "-"])))??;
         ip.write_stdin(commands)?;

@@ -5,22 +5,22 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// No system assigns these to a socket that asks for any port, so they stay free until their node
-/// starts, and while it restarts.
+/// The ports to reserve from. They are below the ephemeral port range, so the OS does not assign
+/// them to other sockets before a node starts or while it restarts.
 const PORTS: Range<u16> = 20_000..26_000;
 
-/// A listener on the TCP port that is so much higher marks a port as reserved.
+/// A port is reserved by holding a TCP listener, its *mark*, on `port + MARK_OFFSET`.
 const MARK_OFFSET: u16 = PORTS.end - PORTS.start;
 
-/// Addresses on loopback that are free for UDP and TCP. Until this is dropped, no other `Ports`
-/// gets them, not even in another process.
+/// A reservation of loopback addresses that are free for both UDP and TCP. Until it is dropped, no
+/// other `Ports` can reserve them, even in another process.
 pub struct Ports {
     addresses: Vec<SocketAddr>,
     _marks: Vec<TcpListener>,
 }
 
 impl Ports {
-    /// Reserves so many addresses. Fails if too few are free.
+    /// Reserves `count` addresses. Fails if too few are free.
     pub fn reserve(count: usize) -> io::Result<Ports> {
         let free = PORTS.filter_map(|_| reserve(next_port()));
         let (addresses, _marks): (Vec<_>, _) = free.take(count).unzip();
@@ -36,7 +36,8 @@ impl Ports {
     }
 }
 
-/// Takes the ports in turn, so that a node gets no late datagrams of an earlier cluster.
+/// Returns the next port to try. Cycling through the range delays the reuse of a port, so that a
+/// node does not receive late datagrams meant for an earlier cluster.
 fn next_port() -> u16 {
     static TRIED: AtomicUsize = AtomicUsize::new(0);
     let next = std::process::id() as usize * 499 + TRIED.fetch_add(1, Ordering::Relaxed);
@@ -44,7 +45,8 @@ fn next_port() -> u16 {
 }
 
 pub(crate) fn reserve(port: u16) -> Option<(SocketAddr, TcpListener)> {
-    // The mark comes first: to try the port of another owner could keep its node from starting.
+    // Take the reservation before testing the port. Binding a port that someone else has reserved,
+    // even briefly, could keep their node from starting.
     let mark = TcpListener::bind((Ipv4Addr::LOCALHOST, port + MARK_OFFSET)).ok()?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     UdpSocket::bind(address).ok()?;

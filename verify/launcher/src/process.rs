@@ -14,13 +14,15 @@ use crate::signal::{Signal, send_signal};
 /// killed.
 pub struct Process {
     child: Child,
-    /// Once this is known, the id may belong to another process.
+    /// The exit status, once the child is reaped. From then on, its PID may belong to another
+    /// process.
     status: Option<ExitStatus>,
     reader: Option<JoinHandle<()>>,
 }
 
 impl Process {
-    /// Starts a child whose output goes where `command` says. An error names the program.
+    /// Starts a child with stdout and stderr as configured in `command`. On failure, the error
+    /// message includes the program's name.
     pub fn start(command: &mut Command) -> io::Result<Process> {
         let child =
             children::spawn(command.stdin(Stdio::piped()), Signal::KILL).map_err(|why| {
@@ -54,12 +56,12 @@ impl Process {
         Ok((process, stdout, stderr))
     }
 
-    /// The id that the system gave it.
+    /// The child's PID.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Writes to its standard input. Fails if either side has closed that.
+    /// Writes to the child's standard input. Fails if either end of the pipe is closed.
     pub fn write_stdin(&mut self, text: &str) -> io::Result<()> {
         let stdin = self.child.stdin.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
         stdin.write_all(text.as_bytes())
@@ -70,8 +72,8 @@ impl Process {
         self.child.stdin = None;
     }
 
-    /// Sends a signal, and does not wait. Fails if an earlier call has seen the child end, and on a
-    /// system without signals.
+    /// Sends a signal without waiting for its effect. Fails if the child has already been reaped,
+    /// or if the platform has no signals.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         match self.status {
             Some(status) => Err(io::Error::other(format!("the process has ended: {status}"))),
@@ -79,7 +81,7 @@ impl Process {
         }
     }
 
-    /// How the child ended. `None` while it runs.
+    /// The child's exit status, or `None` if it is still running.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.child.try_wait().expect("the process is a child")?;
         Some(self.record_end(status))
@@ -92,8 +94,8 @@ impl Process {
         status
     }
 
-    /// Closes the standard input. Waits until the child has released its sockets and its files, and
-    /// until its [reader](Process::with_reader) has passed on all lines.
+    /// Closes the child's standard input, and waits for it to exit, which releases its sockets and
+    /// files. Also waits until the [reader thread](Process::with_reader) has passed on all lines.
     pub fn wait(&mut self) -> io::Result<ExitStatus> {
         let status = self.child.wait()?;
         self.record_end(status);

@@ -14,7 +14,7 @@ pub fn send_signal(process: u32, signal: Signal) -> io::Result<()> {
     Ok(kill_process(id, signal)?)
 }
 
-/// A signal that this system lacks.
+/// A placeholder for Unix signals on platforms that have none.
 #[cfg(not(unix))]
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "the names are those of Unix")]

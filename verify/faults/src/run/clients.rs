@@ -35,10 +35,10 @@ const LONGEST_PAUSE: u64 = 20;
 /// The longest value that a client writes, in bytes.
 const LONGEST_VALUE: usize = 30_000;
 
-/// The numbers of clients that read from one node only are higher than this.
+/// In the history, the client that does the final reads from node `n` has the ID `READERS + n`.
 const READERS: u64 = 1000;
 
-/// The clients. They stop when this is dropped.
+/// The client threads that generate the load. They stop when this value is dropped.
 pub struct Load {
     shared: Arc<Shared>,
     rounds: Vec<Arc<Round>>,
@@ -53,7 +53,8 @@ struct Shared {
     served: Mutex<Served>,
 }
 
-/// The operations that began after a time and got a reply: the client, and whether it was a read.
+/// Records which clients have completed an operation that began at or after `since`. Each element
+/// of `operations` is `(client ID, is a read)`.
 #[derive(Default)]
 struct Served {
     since: Time,
@@ -70,9 +71,9 @@ struct Round {
 /// The numbers of operations by their outcome.
 #[derive(Clone, Debug, Default)]
 pub struct Counts {
-    /// With a reply.
+    /// The number of operations that got a reply.
     pub answered: u64,
-    /// Without one.
+    /// The number of failed operations, by kind of error.
     pub failed: BTreeMap<String, u64>,
 }
 
@@ -153,7 +154,8 @@ impl Load {
     pub fn read_all(&self, node: u8, server: (NodeId, SocketAddr)) -> anyhow::Result<()> {
         for round in &self.rounds {
             for key in 0..KEYS {
-                // After its first answer, a client would know the other nodes.
+                // Use a new client for each read. A client learns of the other nodes from its first
+                // reply, and might then read from them instead.
                 let mut kv = KvClient::connect(ClientConfig::new(CLUSTER, [server]))?;
                 let command = Command::get(round.key(key));
                 let client = READERS + u64::from(node);
@@ -173,7 +175,8 @@ impl Load {
         self.rounds.iter().try_for_each(|round| round.check())
     }
 
-    /// Only operations that begin from now on count for [`unserved`](Load::unserved).
+    /// Resets the tracking for [`unserved`](Load::unserved), so that only operations that begin
+    /// from now on count.
     pub fn forget_served(&self) {
         let (since, operations) = (self.shared.clock.now(), BTreeSet::new());
         *locked(&self.shared.served) = Served { since, operations };
@@ -248,7 +251,8 @@ impl Shared {
         match &result {
             Ok(reply) => history.complete(now(), id, reply.clone()),
             Err(error) if error.may_have_run() => history.unknown(id),
-            // The check relies on what the error promises.
+            // The error promises that the command did not run, so the history must be linearizable
+            // without it.
             Err(_) => history.lost(id),
         }
         drop(history);
@@ -293,9 +297,9 @@ struct Client {
     number: u64,
     shared: Arc<Shared>,
     rng: Rng,
-    /// The number of values written so far. Each value is written once, which helps the check.
+    /// A counter that makes every written value unique, which helps the linearizability check.
     written: u64,
-    /// The latest known values.
+    /// The last value seen for each key, which is used as the expected value of a compare-and-swap.
     seen: BTreeMap<u64, Option<Bytes>>,
 }
 
@@ -342,7 +346,7 @@ impl Client {
         self.written += 1;
         let mut value = format!("{}.{} ", self.number, self.written);
         if self.rng.u8(..20) == 0 {
-            // Longer than a datagram. It is sent in fragments.
+            // Pad the value, so that it usually exceeds one datagram and must be fragmented.
             value += &"long ".repeat(self.rng.usize(..LONGEST_VALUE / 5));
         }
         match self.rng.u8(..20) {
@@ -358,7 +362,7 @@ impl Client {
     }
 }
 
-/// Locks a value that is never left in an invalid state.
+/// Locks `value` and ignores poisoning, because a panic never leaves these values inconsistent.
 fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -22,28 +22,28 @@ use super::host::{Host, HostId, LAST_NODE};
 use super::links::Links;
 use super::wire::Wire;
 
-/// The number of the cluster. No other one can reach these networks.
+/// The cluster number for `--cluster`. It can be fixed, because the test's network is isolated.
 pub const CLUSTER: u64 = 1;
 
 /// How long to wait for the status of a node.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// The longest offset of the clock of a process, in seconds.
+/// The maximum random offset of a node's monotonic clock, in seconds.
 const LONGEST_OFFSET: u64 = 10_000_000;
 
 /// All nodes that are or were members.
 pub struct Cluster {
-    /// The program of nodes that are started from now on.
+    /// The binary to run whenever a node is started. An upgrade test changes it during the run.
     pub program: PathBuf,
     nodes: BTreeMap<u8, Node>,
-    /// The members with which the cluster began.
+    /// The number of initial members. Their IDs are `1..=founders`.
     founders: u8,
     disks: Disks,
     wire: Wire,
     hosts: BTreeMap<HostId, Host>,
     logs: PathBuf,
     trace: bool,
-    /// Whether each process can have a clock of its own.
+    /// Whether time namespaces are available, so that each process can have its own clock.
     pub has_clocks: bool,
     rng: Rng,
 }
@@ -53,12 +53,13 @@ struct Node {
     host: Namespace,
     disk: Disk,
     process: Option<Process>,
-    /// Whether it joined later. It was started with these peers.
+    /// For a node that joined later, the `--peers` list to start it with. `None` for an initial
+    /// member.
     joined: Option<String>,
-    /// Whether its process may end by itself, because its disk is full.
+    /// Whether the process is allowed to exit on its own, because the test has filled its disk.
     may_end: bool,
-    /// The current damage of its files, and the files that were damaged since its start. It may end
-    /// by itself if it names one of them.
+    /// `damage` holds the bits that are currently flipped, and `damaged` names every file corrupted
+    /// since the process started. The process may exit if its error names one of those files.
     damage: Option<Damage>,
     damaged: Vec<String>,
     /// Whether it is no longer a member.
@@ -99,14 +100,15 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Connects a host that runs no node. Its processes belong into the returned namespace.
+    /// Creates a host, and connects it to the relay. Returns the network namespace in which the
+    /// host's processes must run.
     pub fn connect(&mut self, id: HostId) -> anyhow::Result<Namespace> {
         let host = Host::new(id)?;
         self.wire.connect(id, host.cable.try_clone()?);
         Ok(self.hosts.entry(id).or_insert(host).inside.try_clone()?)
     }
 
-    /// Switches the machine of a node on or off, as all others see it.
+    /// Makes the host of node `id` appear powered on or off to all other hosts.
     pub fn set_power(&self, id: u8, is_on: bool) -> anyhow::Result<()> {
         let is_retired =
             |host: &HostId| self.nodes.get(&host.0).is_some_and(|node| node.is_retired);
@@ -130,7 +132,7 @@ impl Cluster {
         self.while_stopped(id, |node| node.damage.take().map_or(Ok(()), Damage::undo))
     }
 
-    /// Changes the files of a node while none of its threads runs.
+    /// Pauses the node's process with SIGSTOP while `change` modifies its files.
     fn while_stopped(
         &mut self,
         id: u8,
@@ -161,14 +163,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a new node that waits until it becomes a member. Returns its number. `None` if there
-    /// were too many already.
+    /// Starts a new node that waits to be added to the cluster. Returns its ID, or `None` if all
+    /// node IDs are used up.
     pub fn add(&mut self) -> anyhow::Result<Option<u8>> {
         let id = self.nodes.keys().last().map_or(1, |last| last + 1);
         if id > LAST_NODE {
             return Ok(None);
         }
-        // Also those that are down: the log has no addresses of the first members.
+        // Include the nodes that are down, because the new node cannot learn the initial members'
+        // addresses from the log.
         let peers = self.nodes.iter().filter(|(_, node)| !node.is_retired);
         let peers = addresses(peers.map(|(id, _)| *id));
         self.create(id, Some(peers))?;
@@ -184,7 +187,7 @@ impl Cluster {
         node.may_end = false;
         node.damaged.clear();
         let mut command = if self.has_clocks {
-            // A process that is started again continues with another clock, as after a reboot.
+            // Give the process a new clock offset on every start, as after a reboot.
             let mut command = Command::new("unshare");
             command.args(["--time", "--monotonic", &offset, "--boottime", &offset]);
             command.arg("setpriv");
@@ -192,7 +195,8 @@ impl Cluster {
         } else {
             Command::new("setpriv")
         };
-        // If this program is killed, even a stopped node ends.
+        // Have the kernel kill the node if this test dies. Unlike `--exit-with-stdin`, this also
+        // works while the node is paused by SIGSTOP.
         command.args(["--pdeathsig", "KILL"]).arg(&self.program);
         let (listen, founders) = (HostId(id).node(), addresses(1..=self.founders));
         let peers = node.joined.as_ref().unwrap_or(&founders);
@@ -213,7 +217,8 @@ impl Cluster {
         command
             .stdout(log.try_clone()?)
             .stderr(log)
-            // Ctrl-C in the terminal ends only this program, which then ends the nodes.
+            // With its own process group, the node does not get the terminal's Ctrl-C. Only this
+            // test does, and it then stops the nodes.
             .process_group(0);
         let process = node.host.visit(|| Process::start(&mut command))?;
         node.process = Some(process.context("cannot start a node")?);
@@ -225,14 +230,14 @@ impl Cluster {
         let node = self.nodes.get_mut(&id).context("no such node")?;
         if let Some(mut process) = node.process.take() {
             process.signal(Signal::KILL)?;
-            // A process that waits for a stuck disk ends after that.
+            // A process that is blocked on a frozen file system cannot exit until it is unfrozen.
             node.disk.resume();
             process.wait()?;
         }
         Ok(())
     }
 
-    /// Stops a node in the regular way.
+    /// Shuts a node down gracefully with SIGTERM, and checks its exit status.
     pub fn stop(&mut self, id: u8) -> anyhow::Result<()> {
         self.signal(id, Signal::TERM)?;
         let node = self.nodes.get_mut(&id).context("no such node")?;
@@ -256,7 +261,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends a node that is no longer a member.
+    /// Kills a node that is no longer a member, and excludes it from restarts.
     pub fn retire(&mut self, id: u8) -> anyhow::Result<()> {
         self.kill(id)?;
         let node = self.nodes.get_mut(&id).context("no such node")?;
@@ -281,7 +286,8 @@ impl Cluster {
         }
     }
 
-    /// The disk of a node. If it is about to be full, `may_end` permits the node to stop.
+    /// Returns a node's disk. Set `may_end` before filling the disk, so that the test does not fail
+    /// if the node then exits.
     pub fn disk(&mut self, id: u8, may_end: bool) -> anyhow::Result<&mut Disk> {
         let node = self.nodes.get_mut(&id).context("no such node")?;
         node.may_end |= may_end;
@@ -294,10 +300,10 @@ impl Cluster {
         running.map(|(id, _)| *id)
     }
 
-    /// Finds processes that have ended by themselves.
+    /// Detects node processes that have exited on their own.
     ///
     /// # Errors
-    /// If one of them had no reason to.
+    /// If an exit is not explained by a full disk or a corrupted file.
     pub fn check_processes(&mut self) -> anyhow::Result<()> {
         let mut ended = None;
         for (id, node) in &mut self.nodes {

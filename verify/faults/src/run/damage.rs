@@ -11,13 +11,15 @@ use std::time::Duration;
 use anyhow::Context;
 use fastrand::Rng;
 
-/// The distance between two flipped bits, in bytes. A read of a message meets one of them.
+/// The distance between flipped bits, in bytes. It is small enough that the node hits a flipped bit
+/// when it reads a message's worth of data.
 const DISTANCE: usize = 50_000;
 
-/// The number of bytes, up to a flipped one, that show whether the node has overwritten it.
+/// How many bytes are saved for each flip, ending with the corrupted byte. If they differ later,
+/// the node has overwritten them, and the flip must not be undone.
 const CONTEXT: usize = 32;
 
-/// After this time, a leader keeps no entries for a follower that does not reply.
+/// How long a follower must be silent before the leader stops retaining log entries for it.
 pub const UNTIL_FORGOTTEN: Duration = Duration::from_millis(1200);
 
 /// The damaged files of one node.
@@ -25,12 +27,13 @@ pub struct Damage(Vec<Damaged>);
 
 struct Damaged {
     name: String,
-    /// It stays the same file when the node renames it.
+    /// Kept open, so that the damage can be undone even if the node renames the file.
     file: File,
     flips: Vec<Flip>,
 }
 
-/// The bytes that begin at `offset`. The last one has a flipped bit.
+/// One flipped bit. `bytes` is the corrupted content at `offset`, and `bit` is the mask that was
+/// applied to its last byte.
 struct Flip {
     offset: u64,
     bytes: [u8; CONTEXT],
@@ -83,7 +86,8 @@ impl Damaged {
         for offset in (first..end).step_by(DISTANCE) {
             let (mut bytes, bit) = ([0; CONTEXT], 1 << rng.u8(..8));
             file.read_exact_at(&mut bytes, offset)?;
-            // Zeros are unused room, and a later record could look like the damage.
+            // Skip zeros, which are unused space. A record written there later could match the
+            // corrupted bytes by chance, and `undo` would then corrupt that record.
             if bytes != [0; CONTEXT] {
                 bytes[CONTEXT - 1] ^= bit;
                 file.write_all_at(&bytes, offset)?;

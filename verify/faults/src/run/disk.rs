@@ -12,37 +12,39 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-/// The size of a disk, in MiB. Nodes take a snapshot in each round, so their logs stay short.
+/// The size of each node's disk, in MiB.
 const SIZE: u64 = 96;
 
 /// All disks.
 pub struct Disks {
     /// A file system in memory, for the mount points and the images.
     folder: PathBuf,
-    /// Why the disks cannot be images, if so.
+    /// The reason why ext4 images are unavailable, or `None` if they work.
     pub no_images: Option<String>,
 }
 
 /// The disk of one node.
 pub struct Disk {
     mount: PathBuf,
-    /// The file with the file system, and how many it had before.
+    /// The path of the ext4 image, and a counter that names its next copy in `lose_power`. `None`
+    /// for a tmpfs disk.
     image: Option<(PathBuf, u32)>,
-    /// The process that stops the disk from time to time, until its standard input ends.
+    /// The shell process that freezes the file system during a stall. Closing its stdin ends the
+    /// stall.
     staller: Option<Child>,
 }
 
 /// How the writes of a disk are blocked.
 #[derive(Clone, Copy, Debug)]
 pub enum Stall {
-    /// All the time.
+    /// Writes are blocked all the time.
     Stuck,
-    /// Three quarters of the time.
+    /// Writes are blocked for 60 ms out of every 80 ms.
     Slow,
 }
 
 impl Disks {
-    /// Prepares `folder`, which must be empty, and tries whether images work.
+    /// Mounts a tmpfs on `folder`, which must be empty, and tests whether ext4 images can be used.
     pub fn new(folder: &Path) -> anyhow::Result<Disks> {
         let size = format!("size={}M", SIZE * 24);
         run(Command::new("mount")
@@ -88,7 +90,7 @@ impl Disks {
 
 impl Drop for Disks {
     fn drop(&mut self) {
-        // Otherwise, the empty folder could not be deleted.
+        // Unmount the tmpfs, so that the directory beneath it can be deleted.
         let _ = run(Command::new("umount").arg("--lazy").arg(&self.folder));
     }
 }
@@ -104,16 +106,17 @@ impl Disk {
         let path = self.ballast();
         let mut ballast = File::create(&path)?;
         let block = vec![1; 1 << 16];
-        // The last write may be incomplete.
+        // Write until the disk is full. The last write may be partial.
         while ballast.write(&block).is_ok_and(|length| length > 0) {}
-        // The file system may delay the allocation.
+        // Fsync, because the file system may otherwise delay allocating the blocks.
         let _ = ballast.sync_all();
         let length = ballast.metadata()?.len();
         ballast.set_len(length.saturating_sub(left))?;
         Ok(())
     }
 
-    /// Frees the space that [`fill`](Disk::fill) has taken, also after a power failure.
+    /// Frees the space that [`fill`](Disk::fill) has taken. The deletion is fsynced, so that a
+    /// power failure cannot undo it.
     pub fn free(&self) -> anyhow::Result<()> {
         fs::remove_file(self.ballast())
             .and_then(|()| File::open(&self.mount)?.sync_all())
@@ -124,8 +127,8 @@ impl Disk {
         self.mount.join("ballast")
     }
 
-    /// Blocks all writes until [`resume`](Disk::resume). The process that does it always ends with
-    /// a working disk, even if this program is killed.
+    /// Blocks or slows all writes until [`resume`](Disk::resume). A child process freezes the file
+    /// system, and always unfreezes it before exiting, even if this test is killed.
     pub fn stall(&mut self, stall: Stall) -> anyhow::Result<()> {
         let script = match stall {
             Stall::Stuck => "fsfreeze --freeze \"$0\" && cat; fsfreeze --unfreeze \"$0\"",
@@ -159,8 +162,8 @@ impl Disk {
         let Some((image, number)) = &mut self.image else {
             return Ok(());
         };
-        // The image contains what the file system has written so far. Unmounting writes the rest,
-        // so it comes after the copy.
+        // The image holds only the data that the file system has flushed so far. Copy it before
+        // unmounting, which would flush the rest.
         let copy = image.with_extension(number.to_string());
         run(Command::new("cp")
             .arg("--sparse=always")
@@ -177,7 +180,7 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         self.resume();
-        // Without this, the disk lasts until the end of the namespace.
+        // Unmount now, or the disk would exist until the mount namespace is destroyed.
         let _ = run(Command::new("umount").arg(&self.mount));
         let _ = fs::remove_dir(&self.mount);
         if let Some((image, _)) = &self.image {
@@ -186,15 +189,15 @@ impl Drop for Disk {
     }
 }
 
-/// Mounts an image. The file system writes its journal only when it has to, so that nothing is
-/// written while the image is copied.
+/// Mounts an ext4 image. The long journal commit interval keeps the file system from writing in the
+/// background while `lose_power` copies the image.
 fn mount_image(image: &Path, folder: &Path) -> anyhow::Result<()> {
     run(Command::new("mount")
         .args(["-t", "ext4", "-o", "loop,commit=300"])
         .args([image, folder]))
 }
 
-/// Runs a command, whose output is part of the error.
+/// Runs a command. If it fails, the error includes its stderr.
 fn run(command: &mut Command) -> anyhow::Result<()> {
     let name = command.get_program().display().to_string();
     let output = command.output();

@@ -14,7 +14,7 @@ pub const NODE_PORT: u16 = 7000;
 /// The highest node ID.
 pub const LAST_NODE: u8 = 40;
 
-/// A machine of the test, by the last number of its address.
+/// Identifies a virtual host by the last octet of its IP address.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostId(pub u8);
 
@@ -55,9 +55,9 @@ impl fmt::Debug for HostId {
 
 /// One machine.
 pub struct Host {
-    /// Where its processes run.
+    /// The network namespace in which the host's processes run.
     pub inside: Namespace,
-    /// The other end of its cable.
+    /// The namespace at the other end of the host's veth pair, where the relay binds its sockets.
     pub cable: Namespace,
 }
 
@@ -75,7 +75,8 @@ impl Host {
             ))
         })?;
         let others = HostId::all().filter(|other| *other != id);
-        // Without a common subnet, each address can be removed on its own.
+        // Use /32 addresses, so that each can be removed separately. Removing the primary address
+        // of a shared subnet would remove the others too.
         let others = others.map(|other| format!("address add {}/32 dev cable\n", other.ip()));
         cable.configure(&format!(
             "link set cable up\n{}route add {}/32 dev cable\n",
@@ -85,8 +86,8 @@ impl Host {
         Ok(Host { inside, cable })
     }
 
-    /// Lets another machine answer the ARP requests of this one, or not. Without an answer, the
-    /// datagrams for it wait in the kernel of this machine, and then cause an error.
+    /// Makes `other` appear powered on or off to this host. While it is off, ARP requests for it go
+    /// unanswered, so this host's kernel queues the datagrams for it and then reports an error.
     pub fn set_power_of(&self, other: HostId, is_on: bool) -> anyhow::Result<()> {
         let address = format!("address replace {}/32 dev cable\n", other.ip());
         if is_on {
@@ -94,7 +95,7 @@ impl Host {
         }
         self.cable
             .configure(&address.replace("replace", "delete"))?;
-        // As if the entry had expired.
+        // Flush the cached ARP entry, as if it had expired.
         let flush = format!("neighbour flush to {} dev eth0\n", other.ip());
         Ok(self.inside.configure(&flush)?)
     }

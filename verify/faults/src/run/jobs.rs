@@ -6,7 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-/// Runs this program once for each seed, with its other arguments. The output goes to `logs`.
+/// Runs one copy of this program for each seed in parallel, passing on the command-line arguments.
+/// Each copy writes its output to a file in `logs`.
 pub fn run(seeds: impl Iterator<Item = u64>, logs: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(logs).with_context(|| format!("cannot create {}", logs.display()))?;
     let mut jobs = Vec::new();

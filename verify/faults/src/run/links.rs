@@ -12,17 +12,17 @@ use super::host::HostId;
 /// What happens to each datagram on a link that is not cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkFaults {
-    /// How many of a hundred datagrams are lost.
+    /// The percentage of datagrams that are dropped.
     pub lost: u8,
-    /// How many of a hundred datagrams arrive twice.
+    /// The percentage of datagrams that are duplicated.
     pub repeated: u8,
-    /// The longest delay in milliseconds. Each datagram has a random one, so they overtake each
-    /// other.
+    /// The maximum delay in milliseconds. Each datagram gets a random delay, which reorders them.
     pub delay_ms: u16,
 }
 
 impl LinkFaults {
-    /// Chooses the delay of each copy of a datagram that arrives.
+    /// Returns a random delay for each delivery of a datagram: none if it is dropped, and two if it
+    /// is duplicated.
     fn copies(self, rng: &mut Rng) -> impl Iterator<Item = Duration> {
         let happens = |rng: &mut Rng, percent: u8| rng.u8(..100) < percent;
         let copies = match (happens(rng, self.lost), happens(rng, self.repeated)) {
@@ -48,7 +48,7 @@ impl fmt::Display for LinkFaults {
     }
 }
 
-/// The links of one host, if they are slow. Each direction of each link has this rate and delay.
+/// The bandwidth and delay of a throttled host. They apply to each direction of each of its links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Narrow {
     /// The rate, in Mbit/s.
@@ -57,7 +57,7 @@ pub struct Narrow {
     pub delay_ms: u8,
 }
 
-/// A datagram that would wait longer for a narrow link is lost.
+/// The maximum queueing delay on a throttled link. A datagram that would wait longer is dropped.
 const QUEUE: Duration = Duration::from_secs(1);
 
 /// The headers of IPv4 and UDP, in bytes.
@@ -78,12 +78,12 @@ pub struct Links {
     cut: BTreeMap<usize, BTreeSet<(HostId, HostId)>>,
     /// For each fault, the host whose links it slows down.
     narrow: BTreeMap<usize, (HostId, Narrow)>,
-    /// When each narrow link has sent all that waits.
+    /// When each throttled link will have transmitted all queued datagrams.
     free: BTreeMap<(HostId, HostId), Time>,
 }
 
 impl Links {
-    /// Cuts the links from the first hosts to the second ones, until `fault` ends.
+    /// Cuts the links from each host in `from` to each host in `to`, until `fault` is repaired.
     pub fn cut(&mut self, fault: usize, from: &[HostId], to: &[HostId]) {
         let pairs = from
             .iter()
@@ -96,8 +96,8 @@ impl Links {
         self.narrow.insert(fault, (host, narrow));
     }
 
-    /// Puts a datagram of this length into the queue of its link. Returns when it leaves the link.
-    /// `None` if the queue is full.
+    /// Queues a datagram of `length` bytes on `link`. Returns when it reaches the other end, or
+    /// `None` if the queue is full. A link that is not throttled adds no delay.
     pub fn enqueue(&mut self, now: Time, link: (HostId, HostId), length: usize) -> Option<Time> {
         let ends = <[HostId; 2]>::from(link);
         let narrow = self.narrow.values().find(|(host, _)| ends.contains(host));
@@ -119,7 +119,8 @@ impl Links {
         self.narrow.remove(&fault);
     }
 
-    /// The delay of each copy of a datagram that arrives.
+    /// Returns the delay for each delivery of a datagram: none if it is dropped or the link is cut,
+    /// and two if it is duplicated.
     pub fn copies(&self, from: HostId, to: HostId, rng: &mut Rng) -> Vec<Duration> {
         if [from, to].contains(&HostId::CONTROL) {
             return vec![Duration::ZERO];

@@ -11,7 +11,7 @@ use biglock::{Clock, Time};
 use super::cluster::{Cluster, addresses};
 use super::host::HostId;
 
-/// How long both commands may take together. They are repeated until then.
+/// The total time limit for `members add` and `members remove`. Failures are retried until then.
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// A replacement that has begun.
@@ -22,8 +22,8 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// Starts a new node, and a thread that makes it a member in place of `old`. `None` if there
-    /// are no numbers left.
+    /// Starts a new node, and a thread that adds it to the cluster and then removes `old`. Returns
+    /// `None` if all node IDs are used up.
     pub fn start(cluster: &mut Cluster, old: u8) -> anyhow::Result<Option<Replacement>> {
         let servers = addresses(cluster.running());
         let Some(new) = cluster.add()? else {
@@ -55,17 +55,17 @@ impl Replacement {
         Ok(Some(Replacement { old, new, commands }))
     }
 
-    /// The number of the new node.
+    /// The ID of the new node.
     pub fn new_node(&self) -> u8 {
         self.new
     }
 
-    /// Whether both commands have ended.
+    /// Whether the thread that runs `members add` and `members remove` has finished.
     pub fn has_ended(&self) -> bool {
         self.commands.is_finished()
     }
 
-    /// Stops the old node, once both commands have succeeded.
+    /// Waits for the membership changes, and kills the old node if they succeeded.
     pub fn finish(self, cluster: &mut Cluster) -> anyhow::Result<()> {
         let result = self.commands.join();
         let Ok(result) = result else {

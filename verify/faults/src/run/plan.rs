@@ -58,7 +58,7 @@ impl Kind {
     }
 }
 
-/// How often each kind occurs.
+/// The relative frequency of each kind of fault.
 const FREQUENCIES: [(Kind, usize); 18] = [
     (Kind::Kill, 3),
     (Kind::KillAll, 1),
@@ -80,12 +80,12 @@ const FREQUENCIES: [(Kind, usize); 18] = [
     (Kind::Snapshot, 2),
 ];
 
-/// The node that a fault concerns.
+/// The node that a fault targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Victim {
     /// The current leader.
     Leader,
-    /// The member at this place, modulo the number of members.
+    /// The node at this index in the list of eligible nodes, modulo the length of that list.
     Member(usize),
 }
 
@@ -94,18 +94,19 @@ pub enum Victim {
 pub struct Fault {
     /// What happens.
     pub kind: Kind,
-    /// To which node, if the kind concerns one.
+    /// The target, for the kinds of fault that affect a single node.
     pub victim: Victim,
     /// When it begins, from the start of the round.
     pub from: Duration,
     /// When it ends.
     pub to: Duration,
-    /// Decides everything else about it.
+    /// The seed for the fault's remaining parameters, such as the loss rate.
     pub seed: u64,
 }
 
 impl Fault {
-    /// Replaces a fault that needs the file system of a node by a similar one.
+    /// Replaces a fault that needs an ext4 image with a similar fault that affects only the
+    /// process.
     pub fn spare_the_disk(&mut self) {
         self.kind = match self.kind {
             Kind::Stuck | Kind::Slow => Kind::Pause,
@@ -115,7 +116,7 @@ impl Fault {
     }
 }
 
-/// The faults of one round, of which several can happen at the same time.
+/// Plans up to four faults for round `number`, using the kinds in `only`. They may overlap in time.
 pub fn round(seed: u64, number: u64, only: &[Kind]) -> Vec<Fault> {
     let mut rng = Rng::with_seed(seed.wrapping_mul(1_000_003).wrapping_add(number));
     let allowed = FREQUENCIES.iter().filter(|(kind, _)| only.contains(kind));
@@ -140,8 +141,8 @@ pub fn round(seed: u64, number: u64, only: &[Kind]) -> Vec<Fault> {
     (0..faults).map(|_| next()).collect()
 }
 
-/// The faults of a round in which a majority of these nodes stays healthy. Empty if `only` has no
-/// kind for that.
+/// Plans a round whose faults affect only a minority of a cluster of size `nodes`. The plan is
+/// empty if `only` contains no kind of fault that is limited to one node.
 pub fn minority_round(seed: u64, number: u64, only: &[Kind], nodes: usize) -> Vec<Fault> {
     let kinds = only.iter().copied().filter(|kind| kind.concerns_one_node());
     let mut faults = round(seed, number, &kinds.collect::<Vec<Kind>>());
@@ -149,7 +150,7 @@ pub fn minority_round(seed: u64, number: u64, only: &[Kind], nodes: usize) -> Ve
     faults
 }
 
-/// The links of a node during a fault of the kind [`Kind::Narrow`].
+/// Chooses the bandwidth and delay for a [`Kind::Narrow`] fault.
 pub fn narrow(seed: u64) -> Narrow {
     let mut rng = Rng::with_seed(seed);
     Narrow {
@@ -158,7 +159,7 @@ pub fn narrow(seed: u64) -> Narrow {
     }
 }
 
-/// The condition of the links during a fault of the kind [`Kind::Weather`].
+/// Chooses the loss, duplication and delay for a [`Kind::Weather`] fault.
 pub fn link_faults(seed: u64) -> LinkFaults {
     let mut rng = Rng::with_seed(seed);
     LinkFaults {

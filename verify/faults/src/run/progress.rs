@@ -7,18 +7,18 @@ use anyhow::bail;
 
 use super::rounds::Run;
 
-/// How long it may take until each client has completed a read and a write, and until the healthy
-/// nodes have caught up. A client may first wait for a faulty node until its timeout.
+/// The time limit for every client to complete a read and a write, and for the healthy nodes to
+/// catch up. It allows for a client first timing out on a faulty node.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// How often the clients must do that in sequence.
+/// How many times in a row every client must complete a read and a write.
 const TIMES: usize = 3;
 
 const POLL: Duration = Duration::from_millis(50);
 
 impl Run {
-    /// Waits until all clients are served, and until these nodes have applied what is committed
-    /// now. The current faults continue meanwhile.
+    /// Waits until every client has completed reads and writes, and then until the `healthy` nodes
+    /// have applied everything committed so far. The current faults stay active.
     ///
     /// # Errors
     /// If this takes too long.
@@ -51,7 +51,8 @@ impl Run {
         Ok(())
     }
 
-    /// Waits until nothing is `missing`. Returns how long that took.
+    /// Polls until `missing`, which describes the unmet condition, returns `None`. Returns how long
+    /// that took, or fails after `LIMIT`.
     fn wait_for(&mut self, missing: impl Fn(&Run) -> Option<String>) -> anyhow::Result<Duration> {
         let begin = self.clock.now();
         loop {

@@ -56,7 +56,8 @@ impl Run {
         Ok(())
     }
 
-    /// Compares the states of all nodes. `goal` is the commit index that all of them must reach.
+    /// Checks that all nodes agree on the leader and the members, and have applied the index
+    /// `goal`. The first call that finds a leader sets `goal` to the highest commit index.
     fn check_recovery(&self, goal: &mut Option<u64>) -> Result<(), String> {
         if self.replacement.is_some() {
             return Err("a member is being replaced".into());

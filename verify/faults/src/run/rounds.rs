@@ -42,21 +42,22 @@ impl fmt::Display for Interrupted {
 
 impl std::error::Error for Interrupted {}
 
-/// The whole test. The order of the fields is that in which they end.
+/// The state of one test run. The fields are declared in the order in which they must be dropped.
 pub struct Run {
     pub(super) load: Load,
     /// The nodes.
     pub cluster: Cluster,
-    /// The program that replaces that of the nodes, in a test of an upgrade.
+    /// The binary that the nodes switch to in an upgrade test.
     pub next_program: PathBuf,
     links: Arc<Mutex<Links>>,
     /// Whether disks can be stuck, be slow and lose power.
     has_images: bool,
-    /// The nodes that each current fault concerns. Others leave them alone.
+    /// The nodes reserved by each active fault, keyed by fault number. New faults do not target
+    /// them.
     disturbed: BTreeMap<usize, Vec<u8>>,
     /// A member that is being replaced.
     pub(super) replacement: Option<Replacement>,
-    /// Requests to the cluster whose results do not matter.
+    /// The threads that send snapshot and leadership transfer requests, whose results are ignored.
     pub(super) requests: Vec<JoinHandle<()>>,
     seed: u64,
     only: Vec<Kind>,
@@ -106,7 +107,8 @@ impl Run {
         }
         let [one, two] = HostId::CLIENTS;
         let hosts = vec![cluster.connect(one)?, cluster.connect(two)?];
-        // This thread sends requests, too. Threads that it starts later inherit the namespace.
+        // Move this thread to the control host, because it also sends requests to the nodes.
+        // Threads that it starts later inherit the namespace.
         cluster.connect(HostId::CONTROL)?.enter()?;
         let mut load = Load::new(servers(cluster.running()));
         load.start(args.clients, hosts, seed)?;
@@ -146,7 +148,8 @@ impl Run {
         }
     }
 
-    /// Disturbs the cluster in rounds, for about this time. It recovers between them.
+    /// Runs rounds of faults for about `time`, and waits for the cluster to recover after each
+    /// round.
     pub fn rounds(&mut self, time: Duration) -> anyhow::Result<()> {
         self.recover()?;
         let end = self.clock.now() + time;
@@ -230,7 +233,8 @@ impl Run {
                 healthy.remove(&victim);
             }
         }
-        // A node may need any time to catch up from a leader whose links are narrow.
+        // There is no bound on the time to catch up from a leader with throttled links, so check
+        // only that the clients are served.
         if faults.iter().any(|fault| fault.kind == Kind::Narrow) {
             healthy.clear();
         }
@@ -241,7 +245,8 @@ impl Run {
         numbered.try_for_each(|(fault, number)| self.end_fault(number, fault))
     }
 
-    /// Begins a fault. Returns its victim, unless there is none without another fault.
+    /// Injects a fault, and returns the node that it targets. Skips the fault and returns `None` if
+    /// there is no suitable node that is free of other faults.
     fn begin(&mut self, number: usize, fault: &Fault) -> anyhow::Result<Option<u8>> {
         let disturbed: BTreeSet<u8> = self.disturbed.values().flatten().copied().collect();
         let free: Vec<u8> = self
@@ -352,17 +357,17 @@ impl Run {
         Ok(Some(victim))
     }
 
-    /// Damages the files of `victim`. If the other faults permit, it leads then, and `reader` needs
-    /// its snapshot.
+    /// Corrupts the files of `victim`, and tries to make it read them: `victim` becomes the leader,
+    /// and `reader` falls so far behind that it needs a snapshot. Other faults may prevent this.
     fn damage(&mut self, victim: u8, reader: Option<u8>, seed: u64) -> anyhow::Result<()> {
         reader.map_or(Ok(()), |id| self.cluster.kill(id))?;
         self.wait(UNTIL_FORGOTTEN)?;
         let mut kv = self.client(Duration::from_secs(2))?;
         let _ = kv.client().snapshot(victim.into());
-        // After a restart, only the snapshot has the earlier entries.
+        // Restart the victim, so that the compacted entries are available only from its snapshot.
         self.cluster.kill(victim)?;
         self.cluster.start(victim)?;
-        // A node that does not answer yet may still be reading its folder.
+        // Corrupt the files only if the node answers. Otherwise it may still be loading them.
         let has_started = kv.client().snapshot(victim.into()).is_ok();
         let _ = kv.client().transfer_leadership(victim.into());
         if has_started {
@@ -396,7 +401,7 @@ impl Run {
         Ok(())
     }
 
-    /// The node that a fault concerns, among those without another fault.
+    /// Picks a fault's target from `free`, the nodes that no other fault has reserved.
     fn victim(&self, victim: Victim, free: &[u8]) -> Option<u8> {
         match victim {
             Victim::Member(place) if !free.is_empty() => Some(free[place % free.len()]),
@@ -488,8 +493,8 @@ impl Run {
     }
 }
 
-/// Passes the first signal to stop to the returned channel. A second one ends this process, and
-/// with it all others.
+/// Returns a channel that reports the first SIGINT, SIGTERM or SIGHUP. A second signal exits this
+/// process immediately, which also terminates its children.
 fn listen() -> anyhow::Result<Receiver<()>> {
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
     let (stop, stopped) = crossbeam_channel::unbounded();

@@ -53,7 +53,7 @@ pub fn enter() -> anyhow::Result<()> {
 
 fn starts(tool: &str) -> bool {
     let mut command = Command::new(tool);
-    // `ip` has another flag than the others, and fails with this one. It is there nevertheless.
+    // `ip` rejects `--version`, but the exit status does not matter, only that the tool starts.
     command.arg("--version");
     command.stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok()

@@ -8,7 +8,7 @@ use super::rounds::Run;
 /// How long the clients work between two steps.
 const STEP: Duration = Duration::from_secs(3);
 
-/// What happens while both programs work together.
+/// The faults to inject while the cluster runs a mix of the old and new binaries.
 const FAULTS: [Kind; 6] = [
     Kind::Kill,
     Kind::KillAll,
@@ -18,7 +18,8 @@ const FAULTS: [Kind; 6] = [
     Kind::Snapshot,
 ];
 
-/// Upgrades all nodes. The cluster recovers after each one, and after some faults.
+/// Upgrades the nodes one at a time. After each node, waits for the cluster to recover, and runs a
+/// round of faults.
 pub fn all_nodes(run: &mut Run) -> anyhow::Result<()> {
     run.recover()?;
     run.report(format_args!("all nodes run the older program"));

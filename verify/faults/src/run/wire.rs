@@ -25,28 +25,28 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::host::{HostId, NODE_PORT};
 use super::links::Links;
 
-/// How often the thread checks for new hosts and for the end.
+/// How often the relay thread checks for new hosts and for shutdown.
 const LONGEST_WAIT: Duration = Duration::from_millis(20);
 
-/// Sockets of clients that were not used for this time are closed.
+/// The relay closes the socket for a client's address after it has been idle for this long.
 const IDLE: Duration = Duration::from_secs(20);
 
-/// The thread. Dropping this ends it.
+/// A handle to the relay thread. Dropping it stops the thread.
 pub struct Wire {
     hosts: Option<Sender<(HostId, Namespace)>>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// A socket that stands for `remote`, as one host sees it.
+/// A relay socket at one host's veth pair, bound to the address of a remote peer.
 struct Port {
     socket: UdpSocket,
     used: Time,
 }
 
-/// The host that sees a port, and the remote address that the port stands for.
+/// Identifies a `Port` by the host that it serves and the remote address that it is bound to.
 type PortId = (HostId, SocketAddrV4);
 
-/// A datagram on its way. The order is that of the arrival.
+/// A datagram in transit. Datagrams are ordered by arrival time.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Datagram {
     arrives: Time,
@@ -126,7 +126,8 @@ impl Carrier {
         }
     }
 
-    /// Opens the sockets through which the nodes on this host and on the others see each other.
+    /// Adds a host, and opens the relay sockets for both directions between its node and every
+    /// other host's node.
     fn connect(&mut self, id: HostId, cable: Namespace) -> anyhow::Result<()> {
         let others: Vec<HostId> = self.cables.keys().copied().collect();
         self.cables.insert(id, cable);
@@ -144,7 +145,7 @@ impl Carrier {
         }
         let cable = self.cables.get(&host).context("no such host")?;
         let socket = cable.visit(|| UdpSocket::bind(remote))?;
-        // The remote machine is switched off.
+        // The address is unavailable while the remote host is switched off, which is not an error.
         if matches!(&socket, Err(error) if error.kind() == ErrorKind::AddrNotAvailable) {
             return Ok(());
         }
