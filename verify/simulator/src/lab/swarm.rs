@@ -21,7 +21,8 @@
 //! - A run may destroy its cluster up to three times, and restore it from any of its backups. The
 //!   clients keep running, and must never get the reply to a different command. A former member
 //!   that returns with its old storage must not append to its old log.
-//! - Backups, bookmarks and the registry match the result of replaying the committed entries.
+//! - Backups, persisted applied indexes (`Bookmark`) and the registry of data directories match the
+//!   result of replaying the committed entries.
 //! - Client queries and failed operator commands do not depose the leader.
 //!
 //! A query or failed command may still depose the leader in these cases:
@@ -79,10 +80,10 @@ pub(super) const SEEDS: u64 = 70;
 
 const HEARTBEAT: Duration = Duration::from_millis(20);
 
-/// The longest election timeout of all nodes.
+/// The upper bound on any node's maximum election timeout.
 const TIMEOUT: Duration = Duration::from_millis(240);
 
-/// What a run has more of.
+/// The features and faults that a run is biased towards.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Focus {
     Nothing,
@@ -92,24 +93,24 @@ enum Focus {
     TwoClusters,
     StatesOnDisk,
     Disks,
-    /// Has faults of its own, and no leases: see [`schedules`].
+    /// Uses its own set of faults in quick succession, and no leases; see [`schedules`].
     Schedules,
-    /// Has phases of its own: see [`mod@growth`].
+    /// Keeps adding and removing members, instead of running the usual phases; see [`mod@growth`].
     Growth,
     /// Runs the real storage: see [`mod@real_disks`].
     RealDisks,
-    /// Has little else than the fault in [`divergence`].
+    /// Makes logs diverge repeatedly, with few other faults; see [`divergence`].
     DivergedLogs,
 }
 
 impl Focus {
-    /// How many times shorter than usual the pauses and the stalls are.
+    /// The factor by which disk stalls, and the pauses between calls and faults, are shortened.
     fn speed(self) -> u32 {
         if self == Focus::Schedules { 16 } else { 1 }
     }
 }
 
-/// Any settings and faults.
+/// Random settings and faults, without any bias.
 pub fn any_faults(seed: u64) {
     run(seed, Focus::Nothing);
 }
@@ -119,7 +120,7 @@ pub fn leases(seed: u64) {
     run(seed, Focus::Leases);
 }
 
-/// Frequent snapshots of many chunks, and slow files.
+/// Frequent snapshots that take many chunks to send, with slow snapshot I/O.
 pub fn snapshots(seed: u64) {
     run(seed, Focus::Snapshots);
 }
@@ -129,13 +130,14 @@ pub fn replacements(seed: u64) {
     run(seed, Focus::Replacements);
 }
 
-/// Most nodes keep their state on disk, and resume there. A restart may undo its last batches.
+/// Most nodes have an on-disk state machine, and resume from it after a restart. A restart may lose
+/// the batches that the state machine applied last.
 pub fn states_on_disk(seed: u64) {
     run(seed, Focus::StatesOnDisk);
 }
 
-/// The nodes run the real storage, and crash at any of its file operations. Copies of their
-/// directories are salvaged, and the cluster may be recovered from one, or restored from a backup.
+/// The nodes run the real storage, and can crash at any file operation. The test salvages copies of
+/// their data directories, and may recover the cluster from such a copy or from a backup.
 pub fn real_disks(seed: u64) {
     run(seed, Focus::RealDisks);
 }
@@ -145,7 +147,8 @@ pub fn diverged_logs(seed: u64) {
     run(seed, Focus::DivergedLogs);
 }
 
-/// The messages of a second cluster arrive, as if its nodes had wrong addresses.
+/// The nodes also receive a second cluster's messages, as if that cluster had misconfigured
+/// addresses.
 pub fn two_clusters(seed: u64) {
     run(seed, Focus::TwoClusters);
 }
@@ -155,8 +158,9 @@ pub fn growth(seed: u64) {
     run(seed, Focus::Growth);
 }
 
-/// Disks are damaged, hang or lose their directory, and machines are off. At first that hits any
-/// number of nodes. Then it hits a minority, and the others must serve before anything is repaired.
+/// Disks are corrupted, hang or lose their data directory, and machines are powered off. At first
+/// these faults hit any number of nodes. Then they hit only a minority, and the other nodes must
+/// serve requests before anything is repaired.
 pub fn a_faulty_minority(seed: u64) {
     let mut swarm = Swarm::new(seed, Focus::Disks);
     swarm.add_clients();
@@ -168,8 +172,8 @@ pub fn a_faulty_minority(seed: u64) {
     swarm.finish();
 }
 
-/// The swarm tests reach all goals with the seeds just before this one. A run that fails is
-/// reported as its own test, with its own seed.
+/// Checks that the swarm tests satisfy every reachability assertion (*goal*), using seeds from
+/// `seed` downwards. If one of those runs fails, it is reported under its own test name and seed.
 pub fn goals_are_reached(seed: u64) {
     use Focus::*;
     let general = [
@@ -192,7 +196,8 @@ pub fn goals_are_reached(seed: u64) {
     }
 }
 
-/// Runs the tests with up to `many` seeds, from `last` downwards, until they reach these goals.
+/// Runs `tests` with up to `many` seeds, from `last` downwards, until every reachability goal in
+/// `group` has been reached. Panics if a goal is still missing.
 fn reach(group: &[Reached], tests: &[(&'static str, Focus)], last: u64, many: u64) {
     let mut reached = Goals::default();
     for seed in (0..many).map(|less| last.wrapping_sub(less)) {
@@ -207,8 +212,8 @@ fn reach(group: &[Reached], tests: &[(&'static str, Focus)], last: u64, many: u6
     panic!("no run reaches the goals {:?}", reached.missing(group));
 }
 
-/// The goals of the runs of this process whose seeds are near the latest one. A seed repeats its
-/// run, so [`goals_are_reached`] need not run these again.
+/// A cache of the goals that recent runs reached, limited to seeds near the latest one. Runs are
+/// deterministic, so [`goals_are_reached`] can use these results instead of repeating the runs.
 fn recent_goals() -> MutexGuard<'static, BTreeMap<(u64, Focus), Goals>> {
     static GOALS: Mutex<BTreeMap<(u64, Focus), Goals>> = Mutex::new(BTreeMap::new());
     GOALS.lock().unwrap_or_else(PoisonError::into_inner)
@@ -221,7 +226,8 @@ pub fn an_old_copy_is_expelled(seed: u64) {
     let id = NodeId(leader.0 % 3 + 1);
     let copy = swarm.sim.disk(id).backup();
     swarm.commit_everywhere(leader);
-    // The copy lacks an acknowledged entry only after the leader has the acknowledgement.
+    // Let the follower's ack reach the leader. Only then can the leader notice that the old copy
+    // lacks an acknowledged entry.
     swarm.sim.run_for(HEARTBEAT);
     swarm.sim.crash(id);
     swarm.replace_disk(id, copy);
@@ -278,13 +284,17 @@ struct Swarm {
     sim: Sim,
     focus: Focus,
     shared: Shared,
-    /// The kinds of faults that this run has drawn. Frequent ones are there several times.
+    /// The kinds of faults enabled in this run. A kind is listed several times to make it more
+    /// likely.
     kinds: Vec<Fault>,
-    /// Whether only lasting faults occur at present.
+    /// True during `endure_faults`, when only persistent faults are allowed. Nodes that start in
+    /// this phase get no random thread preemption.
     faults_last: bool,
-    /// The number of the session that the callers probably opened last.
+    /// The expected ID of the last session that the test's own calls tried to open. The request may
+    /// not have been committed.
     session: u64,
-    /// The nodes whose disks have hung or were slow since they started.
+    /// The nodes that may legitimately report a slow or hung disk, because of a fault since their
+    /// last start.
     slowed: BTreeSet<NodeId>,
     /// The messages of another cluster, each with the time at which it was sent.
     foreign: Vec<(Time, Message)>,
@@ -299,10 +309,12 @@ impl Swarm {
         self.sim
             .context
             .reaches(Reached::SessionExpired, has_expired);
-        // The checks crash and shut down nodes, and no check follows on that.
+        // Stop recording coverage here. `check_service` crashes and shuts down nodes at its end,
+        // and those faults must not count as covered, because no checks follow them.
         let occurrences = self.sim.context.occurrences.take();
         self.check_service(leader);
-        // These tests restore no backups, so no number of their runs could cover all pairs.
+        // Do not count these two tests towards pair coverage. They never restore a backup, so
+        // running only them would always report missing pairs.
         if !matches!(self.focus, Focus::Growth | Focus::DivergedLogs) {
             Coverage::record(occurrences.unwrap_or_default().pairs);
         }
@@ -317,12 +329,13 @@ impl Swarm {
         of[self.sim.random().usize(..of.len())].clone()
     }
 
-    /// The times up to one of these numbers of milliseconds.
+    /// Returns a range from zero to a bound picked at random from `millis`.
     fn up_to(&mut self, millis: &[u64]) -> Range<Duration> {
         Duration::ZERO..Duration::from_millis(self.choose(millis))
     }
 
-    /// The time until the next call or fault: up to one of these numbers of milliseconds.
+    /// Returns a random delay before the next call or fault. Its upper bound is picked from
+    /// `millis`.
     fn pause(&mut self, millis: &[u64]) -> Duration {
         let times = self.up_to(millis);
         between(self.sim.random(), &times) / self.focus.speed()
@@ -338,7 +351,7 @@ impl Swarm {
         self.choose(&ids)
     }
 
-    /// A leader of any term, or else any node.
+    /// Picks a random node that considers itself leader, or any node if there is no leader.
     fn any_leader(&mut self) -> NodeId {
         let leaders: Vec<NodeId> = self.sim.ids().filter(|&id| self.sim.leads(id)).collect();
         if leaders.is_empty() {

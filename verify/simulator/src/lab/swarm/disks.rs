@@ -14,14 +14,14 @@ use crate::machine::SLOW;
 pub(super) const FOR_EVER: Duration = Duration::from_secs(3600);
 
 impl Swarm {
-    /// No access to this disk ends for this long.
+    /// Blocks all I/O on this node's disk for `time`.
     pub(super) fn stall(&mut self, id: NodeId, time: Duration) {
         self.slowed.insert(id);
         self.sim.stall_disk(id, time);
     }
 
-    /// From now on each write takes equally long on all disks: up to ten thirds of the longest
-    /// election timeout, as a second does with the default settings.
+    /// Makes all disks equally slow. A write takes up to 10/3 of the maximum election timeout,
+    /// which corresponds to one second with the default settings.
     pub(super) fn slow_down_disks(&mut self) {
         let machines = self.sim.machines.values();
         let timeouts = machines.map(|machine| machine.settings.election_timeout_max);
@@ -38,7 +38,7 @@ impl Swarm {
         self.sim.disk(id).faults().latency.start >= SLOW
     }
 
-    /// No access to the files of this node ends any more. Its log can still be written.
+    /// Makes this node's file I/O, such as for snapshots, hang indefinitely. Log writes still work.
     pub(super) fn hang_files(&mut self, id: NodeId) {
         self.sim.act(format!("the files of server {} hang", id.0));
         self.slowed.insert(id);
@@ -51,7 +51,8 @@ impl Swarm {
         }
     }
 
-    /// Ends the slowness of a disk, a hang of its files, and a stall that is longer than `rest`.
+    /// Makes a slow disk fast again, and unblocks its hung files. Also ends a stall, unless the
+    /// stall would end within `rest` anyway.
     pub(super) fn speed_up_disk(&mut self, id: NodeId, rest: Duration) {
         if self.sim.disk(id).faults().stalled_until > self.sim.now() + rest {
             self.sim.stall_disk(id, Duration::ZERO);
@@ -69,14 +70,15 @@ impl Swarm {
         }
     }
 
-    /// The accesses that a node has begun end now.
+    /// Completes the node's pending disk operations immediately.
     pub(super) fn end_accesses(&mut self, id: NodeId) {
         use NodeEvent::{Saved, Transferred, Written};
         let is_access = |event: &NodeEvent| matches!(event, Written | Saved | Transferred);
         self.sim.hasten(id, is_access);
     }
 
-    /// Leaves this disk, or all, little or no room for snapshots. Often one is requested next.
+    /// Leaves little or no space for snapshots, either on this node's disk or on all disks. Half of
+    /// the time, an affected node is then asked for a snapshot or a backup.
     pub(super) fn fill_disks(&mut self, id: NodeId) {
         let (all, room) = (self.ids(), self.choose(&[0, 0, 150, 300, 600]));
         for id in self.choose(&[vec![id], all]) {
@@ -99,15 +101,16 @@ impl Swarm {
         }
     }
 
-    /// Waits until each node takes the snapshots that its log needs, without a request.
+    /// Checks that nodes that paused their snapshots because of a full disk resume them on their
+    /// own.
     pub(super) fn expect_snapshots(&mut self) {
-        // The longest pause, and an attempt.
+        // The limit allows for the longest backoff between snapshot attempts, plus one attempt.
         self.expect(TIMEOUT * 70, "snapshots do not resume", |sim| {
             sim.machines.values().all(|machine| {
                 let Some(node) = machine.node.as_ref().map(|node| &node.shared) else {
                     return true;
                 };
-                // A snapshot covers only applied entries.
+                // Count only the applied entries, because a snapshot cannot compact the others.
                 let log: usize = machine.disk.inspect(|stored| {
                     let entries = stored.log.iter_from(stored.log.before().index + 1);
                     let applied = entries.take_while(|(index, _)| *index <= node.raft.applied());
@@ -119,8 +122,8 @@ impl Swarm {
         });
     }
 
-    /// Gives a node a fault that its machine does not report to the others. A hung disk works
-    /// again after `time`.
+    /// Injects a random fault that the other nodes are not notified of: a hung disk, a power-off, a
+    /// lost data directory or unreadable data. A hung disk recovers after `time`.
     pub(super) fn degrade(&mut self, id: NodeId, time: Duration) {
         let disk = self.sim.disk(id).clone();
         let (entries, snapshot) =

@@ -1,7 +1,8 @@
 //! Lets the log of a deposed leader diverge from that of its successor.
 //!
 //! When the old leader returns, its log changes in memory at once, but on disk only after the write
-//! in progress. The generator stretches that time, so that entries and snapshots arrive within it.
+//! in progress has finished. The test slows that write down, so that entries and snapshots arrive
+//! while the two versions differ.
 
 use biglock::raft::{Body, Change, Payload, Raft};
 use biglock::{NodeId, Term};
@@ -29,7 +30,8 @@ pub(super) fn run(seed: u64) -> Goals {
 }
 
 impl Swarm {
-    /// An isolated leader appends entries of every kind, and its successor others in their place.
+    /// Isolates the leader, and makes it append commands and membership changes. Its successor
+    /// appends different entries at the same indexes, and then the partition heals.
     pub(super) fn diverge(&mut self) {
         let old = self.any_leader();
         let is_long = self.focus == Focus::DivergedLogs || self.one_in(2);
@@ -56,7 +58,9 @@ impl Swarm {
         self.sim.heal();
     }
 
-    /// Reconnects the `old` leader. Each stage before that may be skipped.
+    /// Reconnects the `old` leader to its successor `next` in stages, each of which is skipped at
+    /// random: `old` learns the new term, `next` takes a snapshot, `old` starts a slow write, and
+    /// delayed requests arrive.
     fn return_in_stages(&mut self, old: NodeId, next: NodeId) {
         let end = self.sim.raft(old).map_or(0, |raft| raft.log().last().index);
         let (has_long_tail, term) = (end > self.sim.last_committed() + 8, self.sim.term(next));
@@ -67,7 +71,8 @@ impl Swarm {
             .context
             .reaches(Reached::LongDivergence, has_long_tail);
         if !self.one_in(4) {
-            // Once the old leader has stored the new term, it can reply during a write.
+            // Let the old leader learn the new term, but get no entries yet. Once it has persisted
+            // the term, it can reply even while a later write is in progress.
             self.sim.heal();
             self.sim.network().cut(next, old);
             let knows = |raft: &Raft| raft.term() >= term && raft.is_durable();
@@ -89,7 +94,8 @@ impl Swarm {
         self.sim.run_until(TIMEOUT, |sim| snapshot(sim) != before);
     }
 
-    /// The first requests that the leader of `term` sent to a node turn out to be late, not lost.
+    /// Delivers the first AppendEntries requests that the leader of `term` sent to node `to`, as if
+    /// the partition had delayed them instead of dropping them.
     fn deliver_first_requests(&mut self, to: NodeId, term: Term) {
         let many = self.choose(&[1, 1, 4]);
         let context = &mut self.sim.context;
@@ -102,7 +108,7 @@ impl Swarm {
         }
     }
 
-    /// Makes the node begin a log write that takes long, while its snapshot files stay fast.
+    /// Makes the node start one slow log write, while its snapshot I/O stays fast.
     fn begin_slow_write(&mut self, id: NodeId) {
         self.sim.run_until(HEARTBEAT, |sim| !sim.is_writing(id));
         self.sim.act(format!("a write of server {} is slow", id.0));
@@ -116,9 +122,11 @@ impl Swarm {
         disk.change(|disk| disk.latency = usual);
     }
 
-    /// Lets a leader take a snapshot of its log so far, and push those entries out of its memory.
+    /// Makes the leader take a snapshot, and then appends commands to evict the older entries from
+    /// its in-memory log.
     fn snapshot_and_move_on(&mut self, leader: NodeId) {
-        // A leader keeps the entries for a follower until it has been silent for three timeouts.
+        // Vary the wait, because a leader retains entries for a follower until that follower has
+        // been silent for three election timeouts.
         let silence = self.choose(&[HEARTBEAT * 2, TIMEOUT * 2, TIMEOUT * 3]);
         self.sim.run_for(silence);
         self.call(leader, Call::Snapshot);
@@ -127,14 +135,14 @@ impl Swarm {
         self.sim.run_for(HEARTBEAT * 2);
     }
 
-    /// Proposes one of these numbers of commands.
+    /// Proposes one-byte commands. Their number is picked at random from `counts`.
     pub(super) fn append_small_commands(&mut self, leader: NodeId, counts: &[usize]) {
         for _ in 0..self.choose(counts) {
             self.call(leader, Call::Propose(Payload::Command("x".into())));
         }
     }
 
-    /// Lets a leader append up to two commands and a change of the members.
+    /// Asks the leader to append up to two commands and a membership change.
     fn append_any(&mut self, leader: NodeId) {
         for _ in 0..self.choose(&[0, 0, 1, 1, 2]) {
             let payload = self.payload(leader);

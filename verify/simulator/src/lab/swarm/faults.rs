@@ -55,7 +55,7 @@ impl Fault {
 }
 
 impl Swarm {
-    /// Draws the kinds of faults of this run.
+    /// Chooses the random subset of fault kinds that this run uses.
     pub(super) fn draw_faults(&mut self) {
         use Fault::*;
         let mut kinds = vec![
@@ -88,7 +88,8 @@ impl Swarm {
             AfterRoleChange,
         ];
         if self.focus == Focus::RealDisks {
-            // `Corrupt` damages real files instead of `Degrade`. Leave more time for disk faults.
+            // Drop `Degrade`, because `Corrupt` takes its place on real disks. Also drop about half
+            // of the other kinds, so that the disk faults added below are picked more often.
             kinds.retain(|kind| !matches!(kind, Degrade) && self.one_in(2));
         }
         kinds.retain(|_| self.focus != Focus::Schedules && self.one_in(3));
@@ -211,7 +212,7 @@ impl Swarm {
             }
             Fault::ChangeMembers => self.change_role(id),
             Fault::Replace => self.replace(id),
-            // Long enough for every call to time out.
+            // Disconnect all nodes from each other for long enough that every call times out.
             Fault::Outage if self.one_in(3) => {
                 self.sim.partition(&[]);
                 self.work_for(HEARTBEAT * 3);
@@ -240,7 +241,8 @@ impl Swarm {
         }
     }
 
-    /// Ends the faults that would last, and starts all nodes. Disks may stay full.
+    /// Repairs the faults that would not end on their own, and starts all nodes. Full disks are
+    /// freed only half of the time.
     pub(super) fn repair(&mut self) {
         self.sim.heal();
         self.speed_up_disks(TIMEOUT * 6);
@@ -256,7 +258,8 @@ impl Swarm {
         self.sim.partition(&[&others]);
     }
 
-    /// Cuts some links of a node in both directions. It often keeps a bare majority.
+    /// Cuts some of a node's links in both directions, often leaving it connected to a bare
+    /// majority.
     fn cut_some_links(&mut self, id: NodeId) {
         let members = self.sim.raft(id).map(Raft::members);
         let voters = members.into_iter().flat_map(Members::voters);
@@ -269,7 +272,8 @@ impl Swarm {
         }
     }
 
-    /// From now on the process checks of one node, or of all, report that each leader has ended.
+    /// Makes the failure detector of one node, or of all nodes, report every leader as dead from
+    /// now on.
     pub(super) fn falsify_checks(&mut self) {
         let (one, all) = (vec![self.any_node()], self.ids());
         let wrong = if self.one_in(3) { one } else { all };
@@ -281,7 +285,8 @@ impl Swarm {
         }
     }
 
-    /// Old messages arrive again, while calls wait, and possibly in a later run of their receiver.
+    /// Redelivers old messages to node `id` while it has a read pending. Half of the time the node
+    /// is restarted first, so that it gets messages meant for its previous process.
     fn replay(&mut self, id: NodeId) {
         if self.one_in(2) {
             self.cause(Fault::Restart, id);
@@ -292,7 +297,7 @@ impl Swarm {
         let old: Vec<Message> = old.map(|(_, message)| message.clone()).collect();
         let mut kinds = Vec::new();
         for message in old {
-            // Rare kinds of messages get their share.
+            // Always replay the latest message of each kind, so that rare kinds are covered too.
             let kind = message.body.name();
             if !kinds.contains(&kind) || self.one_in(16) {
                 kinds.push(kind);
@@ -318,7 +323,8 @@ impl Swarm {
         };
         self.sim.network().local_weather.clear();
         if self.one_in(2) {
-            // Requests are late, too.
+            // Add a long delay to one link from the leader, so that requests arrive late too, not
+            // just replies.
             faults.delay = self.up_to(&[60, 400]);
             let link = (self.any_leader(), id);
             self.sim.network().local_weather.insert(link, faults);
@@ -347,9 +353,10 @@ impl Swarm {
         }
     }
 
-    /// Removes a member, and adds it again with an empty folder. Another one may miss that.
+    /// Removes a member, and adds it again with the same ID and an empty data directory. Another
+    /// node may be isolated meanwhile, so that it misses the replacement.
     fn replace(&mut self, id: NodeId) {
-        // Without identities, only a new number makes a replacement safe.
+        // Reusing a node ID is safe only if every storage has a data directory identity.
         if !self.shared.identities || self.shared.simple_storages {
             return;
         }
@@ -382,17 +389,19 @@ impl Swarm {
         }
     }
 
-    /// Lets the leader drop the entries that it has now.
+    /// Makes the leader compact away all entries that are currently in its log.
     pub(super) fn compact_leaders_log(&mut self) {
         let leader = self.any_leader();
-        // The log on disk reaches back to the snapshot before the latest.
+        // Take two snapshots, because the on-disk log keeps the entries since the previous
+        // snapshot.
         for _ in 0..2 {
             self.work_for(HEARTBEAT * 3);
             self.call(leader, Call::Snapshot);
         }
     }
 
-    /// An isolated node returns after a snapshot and a later change of the members.
+    /// Compacts the leader's log, usually requests a membership change, and then reconnects the
+    /// isolated node `id`, which now needs a snapshot.
     fn catch_up_by_snapshot(&mut self, id: NodeId) {
         self.compact_leaders_log();
         let other = self.any_node();
@@ -405,7 +414,9 @@ impl Swarm {
         self.sim.run_for(HEARTBEAT * 4);
     }
 
-    /// Whether the removal is committed, and all founders have a registry to protect them.
+    /// Whether `id` can safely return with an empty data directory. Its removal must be committed,
+    /// and every initial member must have stored the registry of directory identities, which lets
+    /// it tell the new node from the old one.
     fn may_replace(&self, id: NodeId) -> bool {
         let leader = self.sim.leader().and_then(|leader| self.sim.raft(leader));
         let is_removed = leader.is_some_and(|raft| {

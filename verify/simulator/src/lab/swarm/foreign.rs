@@ -11,8 +11,9 @@ use crate::foreign_node::ForeignNode;
 use crate::{DiskFaults, Event, Sim};
 
 impl Swarm {
-    /// A third of up to this many consecutive messages of another cluster will arrive here. That
-    /// cluster may have identities or not.
+    /// Delivers another cluster's messages to this cluster. Takes up to `many` consecutive messages
+    /// from a second simulation, and delivers a random third of them. The other cluster may or may
+    /// not use cluster IDs.
     pub(super) fn misdirect(&mut self, many: usize) {
         if !self.shared.identities || !self.shared.addresses_replies {
             return;
@@ -35,10 +36,10 @@ impl Swarm {
         }
     }
 
-    /// A node restarts with a folder of another cluster, and runs so until the next repair. If it
-    /// is no member here, the operator adds it.
+    /// Restarts a node with a data directory from another cluster, which it keeps until the next
+    /// repair. If the node is not a member of this cluster, the operator tries to add it.
     pub(super) fn bring_foreign_folder(&mut self, id: NodeId) {
-        // The node that waits to be added has the highest number.
+        // Half of the time, pick the spare node that is waiting to join. It has the highest ID.
         let (leader, last) = (self.any_leader(), self.sim.ids().last().unwrap_or(id));
         let id = self.choose(&[id, last]);
         let (settings, folder) = foreign_folder(self.sim.random().u64(..), id);
@@ -55,8 +56,8 @@ impl Swarm {
     }
 }
 
-/// The settings and the folder of a node that has joined another cluster. It may have become a
-/// voter there, and it may have been removed.
+/// Simulates another cluster that node `id` joins, and returns the node's settings and stored data.
+/// The node may also have been promoted or removed in that cluster.
 fn foreign_folder(seed: u64, id: NodeId) -> (Settings, Stored) {
     let founder = NodeId(id.0 + 1);
     let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});

@@ -1,9 +1,9 @@
 //! Tests clusters whose members keep changing, starting right after the first election. Most grow
 //! from a single node, and outlive their initial members.
 //!
-//! A joining node replays the cluster's history, so it passes through old configurations and
-//! registries. The test interrupts it at a random entry, and may leave it there, connected only to
-//! other nodes that lag. Some runs also [reuse node IDs](super::reuse).
+//! A joining node replays the cluster's history, so it passes through old configurations and old
+//! registries of data directories. The test interrupts it at a random entry, and may leave it
+//! there, connected only to other nodes that lag. Some runs also [reuse node IDs](super::reuse).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,11 +23,12 @@ const STEPS: usize = 12;
 
 const MACHINES: u64 = 7;
 
-/// What the operator knows about the machines. It stays empty in the other swarm tests.
+/// What the simulated operator knows about the machines. Only the `growth` test fills this in.
 #[derive(Default)]
 pub(super) struct Fleet {
     pub(super) founders: Members,
-    /// The machines that no repair starts, because they are unused or were taken out of service.
+    /// The machines that are not yet in use or were taken out of service. `repair` does not start
+    /// them.
     pub(super) offline: BTreeSet<NodeId>,
     /// The former owner of each reused node ID.
     pub(super) predecessors: BTreeMap<NodeId, Predecessor>,
@@ -70,7 +71,8 @@ impl Swarm {
             let time = self.pause(&[5, 100]);
             self.work_for(time);
         }
-        // This phase is slow, and it promotes any learner.
+        // Run `endure_faults` only rarely, because it is slow. It may promote any learner, so every
+        // node in service must be safe to promote.
         let is_ready = |id| self.fleet.offline.contains(&id) || self.may_promote(id);
         if self.sim.ids().all(is_ready) && self.one_in(10) {
             self.endure_faults();
@@ -79,7 +81,8 @@ impl Swarm {
     }
 
     fn prepare_fleet(&mut self) {
-        // `grow` makes these changes itself, because it knows which node IDs are reused.
+        // Disable random membership changes. `grow` makes its own, because it must take reused node
+        // IDs into account.
         (self.kinds).retain(|kind| !matches!(kind, Fault::Replace | Fault::ChangeMembers));
         self.fleet.founders = self.committed_members();
         for id in (self.ids().len() as u64 + 1..=MACHINES).map(NodeId) {
@@ -87,13 +90,14 @@ impl Swarm {
             self.sim.machines.insert(id, machine);
             self.fleet.offline.insert(id);
         }
-        // The first registration waits for every member.
+        // Sometimes cut off a node to delay the first registry of data directories, which the
+        // leader creates only after every member has reported its directory.
         if self.fleet.founders.len() > 2 && self.one_in(2) {
             self.let_any_node_lag();
         }
     }
 
-    /// Waits for a [`ready_leader`], and ends the faults if they prevent one.
+    /// Waits for a [`ready_leader`]. If none appears in time, repairs the faults and waits again.
     fn await_leader(&mut self) -> Option<NodeId> {
         let is_ready = |sim: &Sim| ready_leader(sim).is_some();
         if !self.sim.run_until(TIMEOUT * 3 / 2, is_ready) {
@@ -132,7 +136,7 @@ impl Swarm {
         if self.one_in(10) {
             self.force_promotion(id);
         }
-        // The node may start late.
+        // Let the log grow before the new node starts, as if the operator were slow to start it.
         self.fill_messages();
         let time = self.pause(&[0, 30, 100]);
         self.work_for(time);
@@ -148,7 +152,8 @@ impl Swarm {
         }
     }
 
-    /// Usually appends a few large commands, so that two changes seldom fit into one message.
+    /// Usually appends a few commands of the maximum size, so that a joining node seldom receives
+    /// two membership changes in one message.
     fn fill_messages(&mut self) {
         let leader = self.any_leader();
         let size = self.sim.raft(leader).map_or(0, Raft::max_command);
@@ -169,8 +174,9 @@ impl Swarm {
         self.sim.run_until(TIMEOUT, has_entry);
     }
 
-    /// Injects a fault once the joiner has some further entry, mostly one that changes the members
-    /// or the registry. The fault usually outlasts the joiner's election timeout.
+    /// Lets the joining node catch up to a chosen entry, and then injects a fault. That entry is
+    /// usually a change of the membership or of the directory registry, and the fault usually
+    /// outlasts the node's election timeout.
     fn interrupt_catch_up(&mut self, id: NodeId) {
         self.start(id);
         let (next, committed) = (self.log_end(id) + 1, self.sim.last_committed());
@@ -242,14 +248,16 @@ impl Swarm {
         (self.sim.context).reaches(Reached::ForcedPromotion, is_accepted == Some(true));
     }
 
-    /// Removes a member, usually the oldest. The operator may forget to stop it.
+    /// Removes a member, usually the oldest. The removed node is often left running, as if the
+    /// operator had forgotten to stop it.
     fn remove_member(&mut self) {
         let members: Vec<NodeId> = self.committed_members().ids().collect();
         let any = self.choose(&members);
         let is_original = |id: &&NodeId| !self.fleet.predecessors.contains_key(id);
         let oldest = *members.iter().find(is_original).unwrap_or(&any);
         let id = self.choose(&[oldest, oldest, oldest, any]);
-        // It may miss its removal, or another member may.
+        // Sometimes cut off a node, so that it misses the removal. In a cluster of up to three
+        // members, that is always the node being removed.
         let misses = if members.len() > 3 { any } else { id };
         if !self.sim.leads(misses) && self.one_in(2) {
             self.let_lag(misses);
@@ -262,7 +270,8 @@ impl Swarm {
         }
     }
 
-    /// Whether this node is not a member, and no pending entry can make it one.
+    /// Whether `id` is absent from the committed configuration, and from every configuration that
+    /// may still be committed.
     pub(super) fn has_left(&self, id: NodeId) -> bool {
         !self.possible_members().iter().any(|it| it.contains(id))
     }

@@ -12,7 +12,7 @@ use super::{HEARTBEAT, Swarm, TIMEOUT};
 use crate::callers::Call;
 use crate::{Event, LinkFaults, Sim};
 
-/// The faults that can last, each with the chance of one in so many.
+/// The faults that can persist. An entry `(fault, n)` is injected with a probability of 1 in `n`.
 const LASTING: [(Fault, u32); 10] = [
     (Fault::PartialPartition, 2),
     (Fault::HangDisk, 2),
@@ -26,12 +26,12 @@ const LASTING: [(Fault, u32); 10] = [
     (Fault::ForeignFolder, 12),
 ];
 
-/// Only a call that never ends takes this long.
+/// A call that takes longer than this is considered hung.
 const LONGEST_CALL: Duration = TIMEOUT.saturating_mul(400);
 
 impl Swarm {
-    /// Adds some lasting faults to the present ones, or to a repaired cluster. Then it heals a
-    /// majority, which must make progress.
+    /// Injects persistent faults, usually after repairing the earlier faults. Then heals only a
+    /// majority of the nodes, and checks that this majority makes progress.
     pub(super) fn endure_faults(&mut self) {
         let preemptions = self.end_random_faults();
         self.faults_last = true;
@@ -42,7 +42,8 @@ impl Swarm {
         }
         let victims = self.cause_lasting_faults();
         self.call_each_node();
-        // Their calls could fill the small queues of a node, which then rightly refuses others.
+        // Stop the clients, because their calls could fill a node's small queues. The node would
+        // then be right to refuse the calls of the liveness check.
         self.sim.stop_clients();
         let majority = self.choose_majority(&victims);
         self.heal_only(&majority);
@@ -61,12 +62,13 @@ impl Swarm {
         self.add_clients();
     }
 
-    /// Returns the nodes at which the faults were aimed.
+    /// Injects a random selection of the `LASTING` faults. Returns the nodes that they targeted.
     fn cause_lasting_faults(&mut self) -> Vec<NodeId> {
         let mut victims = Vec::new();
         for (fault, one_in) in LASTING {
             if self.one_in(one_in) {
-                // A fault matters most where the leader still relies on a node.
+                // Prefer voters that are still connected to the leader, because its quorum depends
+                // on them.
                 let (leader, members) = (self.any_leader(), self.committed_members());
                 let linked = members.voters().filter(|&id| self.are_linked(leader, id));
                 let mut targets: Vec<NodeId> = linked.collect();
@@ -83,10 +85,12 @@ impl Swarm {
         victims
     }
 
-    /// Ends the faults that hit at random, because they can delay any step without a limit. Returns
-    /// the former preemption of each machine.
+    /// Turns off intermittent faults such as message loss and thread preemption, because they could
+    /// delay progress indefinitely. Returns each machine's previous preemption setting.
     fn end_random_faults(&mut self) -> Vec<Option<Range<Duration>>> {
-        // A candidate waits for the reply of its leader only a little longer than for the others.
+        // Give all links nearly the same delay. After a false alarm of the failure detector, a
+        // candidate waits only slightly longer for the leader's objection than for the other
+        // replies.
         self.sim.network().weather = LinkFaults {
             delay: HEARTBEAT / 80..HEARTBEAT / 70,
             ..LinkFaults::fair()
@@ -103,7 +107,8 @@ impl Swarm {
             .collect()
     }
 
-    /// Makes calls to each node. They must end, whatever faults it has.
+    /// Makes API calls on every node. Each call must eventually return, whatever faults its node
+    /// has.
     fn call_each_node(&mut self) {
         for id in self.ids() {
             let payload = self.payload(id);
@@ -121,7 +126,7 @@ impl Swarm {
         }
     }
 
-    /// Waits for the calls that their nodes must end in time.
+    /// Waits for all pending calls that have a deadline, and checks that none exceeds it.
     pub(super) fn await_calls(&mut self) {
         let have_ended = |sim: &Sim| {
             let mut running = sim.machines.values().flat_map(|machine| &machine.node);

@@ -54,8 +54,8 @@ impl Swarm {
         swarm
     }
 
-    /// Adds an empty learner that needs the leader's files. Its link is slow, so the leader can
-    /// serve a write before it learns of that.
+    /// Adds an empty learner, for which the leader must read its files. The link to the learner is
+    /// slow, so the leader can serve a write before it finds out what the learner needs.
     fn add_distant_learner(&mut self, leader: NodeId) {
         (0..2).for_each(|_| self.commit_everywhere(leader));
         self.sim.context.checks.is_calm = false;

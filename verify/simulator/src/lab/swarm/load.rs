@@ -14,7 +14,8 @@ use crate::lab::kv::anything;
 use crate::machine::Machine;
 
 impl Swarm {
-    /// Without clients, the cluster is idle between the calls of the test.
+    /// Adds two clients, or sometimes none, so that the cluster is idle between the test's own
+    /// calls.
     pub(super) fn add_clients(&mut self) {
         for _ in 0..self.choose(&[0, 2, 2]) {
             let mut plan = anything().thinking(self.up_to(&[40, 200]));
@@ -40,7 +41,8 @@ impl Swarm {
         }
     }
 
-    /// Runs a section that only the threads of a node can reach otherwise.
+    /// Runs `body` on the node's `Raft` in a critical section, for operations that only the node's
+    /// own threads normally perform. Returns `None` if the node is down.
     pub(super) fn with_raft<T>(
         &mut self,
         id: NodeId,
@@ -53,7 +55,7 @@ impl Swarm {
         })
     }
 
-    /// Lets some time pass, with random calls.
+    /// Runs the simulation for at least `time`, while making random API calls.
     pub(super) fn work_for(&mut self, time: Duration) {
         let end = self.sim.now() + time;
         while self.sim.now() < end {
@@ -77,7 +79,8 @@ impl Swarm {
         }
     }
 
-    /// A command or a request to a session. The clients use other keys.
+    /// Returns a random command or session request. Its keys differ from those of the simulated
+    /// clients, so it does not affect their linearizability check.
     pub(super) fn payload(&mut self, id: NodeId) -> Payload {
         let size = self.choose(&[1, 10, 10, 60, 120, 400]);
         let key = self.choose(&["a", "b", "c"]);
@@ -86,7 +89,8 @@ impl Swarm {
             .choose(&[Command::put(key, value), Command::get(key)])
             .into();
         let session = self.session;
-        // A client must not find its session closed or used.
+        // Use or close the session only if this function opened it. The predicted ID may have gone
+        // to a simulated client, whose session must not be disturbed.
         let opened = self.sim.committed(session).map(|entry| &entry.payload);
         let open = SessionRequest::Open {
             patience: TIMEOUT * 2,
@@ -136,7 +140,8 @@ impl Swarm {
         self.call(id, Call::Watch(goal));
     }
 
-    /// Begins a transfer, and waits for its result in the background.
+    /// Starts a leadership transfer from `id` to `to`, and watches for its result in the
+    /// background. Returns whether the node accepted both requests.
     pub(super) fn transfer(&mut self, id: NodeId, to: NodeId) -> bool {
         let term = self.sim.term(id);
         self.sim.is_up(id)
@@ -144,7 +149,9 @@ impl Swarm {
             && self.call(id, Call::Watch(WaitCondition::Transfer { to, term }))
     }
 
-    /// Requests a change after a moment, and checks the guard that would precede it.
+    /// Requests a membership change after one heartbeat interval. Also tests
+    /// `check_majority_after`: it may allow dropping a voter only if a majority of the remaining
+    /// voters replied during that wait.
     pub(super) fn change(&mut self, change: Change) {
         let id = self.any_leader();
         let asked = self.sim.clock(id);

@@ -23,7 +23,8 @@ impl Swarm {
         members.expect("a cluster has members").clone()
     }
 
-    /// The committed members, and those of each entry that may still be committed.
+    /// Returns the committed configuration, and every later configuration that may still be
+    /// committed.
     pub(super) fn possible_members(&self) -> Vec<Members> {
         let committed = self.sim.last_committed();
         let term = self.sim.committed(committed).map(|entry| entry.term);
@@ -46,8 +47,9 @@ impl Swarm {
         all
     }
 
-    /// Chooses a majority of all possible members. Mostly it avoids the `victims` of faults, so
-    /// that those faults last, and otherwise has the leader.
+    /// Chooses nodes that form a majority in every configuration of `possible_members`. The choice
+    /// usually avoids the `victims`, so that their faults persist, and prefers the leader if it is
+    /// not a victim.
     pub(super) fn choose_majority(&mut self, victims: &[NodeId]) -> Majority {
         let (mut order, leader) = (self.ids(), self.any_leader());
         self.sim.random().shuffle(&mut order);
@@ -65,7 +67,7 @@ impl Swarm {
         majority
     }
 
-    /// Ends all faults of these nodes and of the links between them. The other faults last.
+    /// Repairs the nodes in `majority` and the links between them. All other faults persist.
     pub(super) fn heal_only(&mut self, majority: &Majority) {
         let numbers: Vec<u64> = majority.iter().map(|id| id.0).collect();
         (self.sim).act(format!("{numbers:?} are healed; all other faults last"));
@@ -79,7 +81,8 @@ impl Swarm {
         }
     }
 
-    /// Restarts the node only if the manual demands it: after a failure of its disk.
+    /// Repairs all faults of one machine. A running node is restarted only if its disk has failed,
+    /// the one case in which the manual requires a restart.
     fn heal_machine(&mut self, id: NodeId) {
         let disk = self.sim.disk(id).clone();
         if disk.has_failed() {
@@ -93,13 +96,14 @@ impl Swarm {
         self.start(id);
         self.machine(id).features.file_time = Some(self.up_to(&[1]));
         if disk.was_full() {
-            // The remedy of the manual, which ends the pause between the attempts.
+            // Request a snapshot, as the manual advises after freeing disk space. This ends the
+            // node's backoff between snapshot attempts.
             self.call(id, Call::Snapshot);
         }
     }
 
-    /// Whether the nodes use pre-vote and check-quorum. Without either, the manual lets a node that
-    /// is partly connected, or was removed, disturb the others.
+    /// Whether both pre-vote and check-quorum are enabled. If either is off, a partly connected or
+    /// removed node can disrupt the others, which is a documented limit.
     pub(super) fn resists_outsiders(&self) -> bool {
         self.shared.pre_vote && self.shared.check_quorum
     }

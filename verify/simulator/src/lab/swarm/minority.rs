@@ -13,8 +13,9 @@ use crate::callers::Call;
 const LIMIT: Duration = TIMEOUT.saturating_mul(20);
 
 impl Swarm {
-    /// Degrades as many voters of a recovered cluster as it can spare, mostly the leader among
-    /// them, while a healthy member lags. All healthy members must apply new commands.
+    /// Injects faults into the largest possible minority of the voters, usually including the
+    /// leader, while a healthy member lags. All healthy members must still apply new commands. The
+    /// cluster must have recovered from any earlier faults.
     pub(super) fn serve_with_faulty_minority(&mut self) {
         self.sim.context.checks.is_calm = false;
         let (members, leader) = (self.members(), self.any_leader());
@@ -40,7 +41,7 @@ impl Swarm {
         }
         self.start(lags);
         self.expect_service(&healthy);
-        // By now a leader with a hung disk has stepped down.
+        // Check again after enough time for a leader with a hung disk to step down.
         self.work_for(TIMEOUT * 4);
         self.expect_service(&healthy);
         self.speed_up_disks(Duration::ZERO);

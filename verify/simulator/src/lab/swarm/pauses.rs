@@ -9,19 +9,20 @@ use crate::callers::Call;
 use crate::goals::Reached;
 
 impl Swarm {
-    /// Pauses a process while the others work, mostly for longer than a lease and an election. A
-    /// read is the first thing that it handles afterwards.
+    /// Pauses a node's process while the others keep running, usually long enough for its lease to
+    /// expire and a new leader to be elected. On resuming, the node first handles a read, which
+    /// must not be stale.
     pub(super) fn pause_process(&mut self, id: NodeId) {
         let time = self.choose(&[TIMEOUT / 3, TIMEOUT, TIMEOUT * 2]);
         let end = self.sim.now() + time;
         self.sim
             .act(format!("{} is paused for {time:?}", self.sim.title(id)));
-        // A write in progress seems slow to the node.
+        // The node may report a slow disk, because the pause prolongs any write in progress.
         self.slowed.insert(id);
         self.sim.enter(id, "is paused", |machine, context| {
             machine.pause(context, time)
         });
-        // `work_for` can overrun by three heartbeats.
+        // Stop the calls early, because `work_for` can overrun by three heartbeat intervals.
         self.work_for(time - HEARTBEAT * 3);
         self.sim.run_for(end.since(self.sim.now()));
         let is_deposed = self.sim.leads(id) && self.sim.leader() != Some(id);
@@ -32,7 +33,7 @@ impl Swarm {
         self.call(id, Call::Read);
     }
 
-    /// Provokes an election, and causes a fault at a node that has just changed its role in it.
+    /// Triggers an election, and injects a fault into a node right after its role changes.
     pub(super) fn strike_after_role_change(&mut self, successor: NodeId) {
         let leader = self.any_leader();
         if self.one_in(2) || !self.transfer(leader, successor) {
@@ -42,7 +43,8 @@ impl Swarm {
             return;
         };
         if self.one_in(2) {
-            // The write that the new role has begun is still in progress when the fault occurs.
+            // Stall the disk, so that the write caused by the role change is still in progress when
+            // the fault hits.
             self.stall(id, HEARTBEAT * 2);
         }
         let delay = self.pause(&[0, 5, 30]);
@@ -54,7 +56,8 @@ impl Swarm {
         self.cause(fault, id);
     }
 
-    /// Runs until a node becomes leader, or less often until any other change of a role.
+    /// Runs until a node becomes leader, and returns that node. Any other role change also ends the
+    /// wait, with a probability of 1 in 5. Returns `None` after two election timeouts.
     fn await_role_change(&mut self) -> Option<NodeId> {
         let end = self.sim.now() + TIMEOUT * 2;
         loop {

@@ -21,14 +21,16 @@ use crate::Sim;
 use crate::callers::Call;
 use crate::goals::Reached;
 
-/// A leader gives up a write after ten timeouts, and an election after failed ones takes eight.
+/// How long a healed majority gets to recover. A leader can take ten election timeouts to give up
+/// on a hung write, and an election can take eight more if earlier elections have failed.
 const WAIT: Duration = TIMEOUT.saturating_mul(30);
 
-/// How long the calls continue: longer than a node needs to act on any hung access.
+/// How long the liveness check keeps making calls. This is longer than a node takes to react to any
+/// hung disk operation.
 const SERVICE: Duration = TIMEOUT.saturating_mul(13);
 
-/// A fault of all nodes that a majority must tolerate when it has caught up. It begins with the
-/// calls.
+/// A fault that hits all nodes at once, and that the healed majority must tolerate. It is injected
+/// after the majority has caught up, just before the liveness check starts its calls.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum SharedFault {
     HungFiles,
@@ -43,13 +45,15 @@ pub(super) struct FailedCall {
 }
 
 impl Swarm {
-    /// Checks the rule for a majority that was just healed. Returns the leader.
+    /// Runs the liveness check on a majority that was just healed. Returns the leader.
     pub(super) fn expect_progress(&mut self, majority: &Majority) -> NodeId {
         let first_attempt = self.check_progress(majority);
         self.conclude_progress(first_attempt, majority)
     }
 
-    /// Judges the `result` of the first attempt, and starts over if a faulty leader stepped down.
+    /// Evaluates the `result` of the first liveness check, and returns the leader. A failed check
+    /// is retried once if an unhealed leader stepped down because of its files. Any other failure
+    /// panics.
     pub(super) fn conclude_progress(
         &mut self,
         mut result: Result<NodeId, FailedCall>,
@@ -65,7 +69,9 @@ impl Swarm {
         result.unwrap_or_else(|failure| panic!("{}", failure.message))
     }
 
-    /// A leader with corrupt files first transfers its leadership, and rejects calls meanwhile.
+    /// Whether `leader` has corrupt or hung files, and steps down within one election timeout. The
+    /// wait is needed because such a leader already rejects calls while it transfers its
+    /// leadership.
     fn steps_down_for_its_files(&mut self, leader: NodeId) -> bool {
         let disk = self.sim.disk(leader);
         (disk.has_failed() || disk.files_hang())
@@ -76,7 +82,8 @@ impl Swarm {
         use SharedFault::*;
         let fault = self.choose(&[HungFiles, HungFiles, FullDisks, SlowDisks]);
         let fault = self.one_in(4).then_some(fault);
-        // An outsider could need the files, and a leader may step down for it.
+        // Disconnect the unhealed nodes if a shared fault follows. One of them could need data from
+        // the leader's files, and the leader may step down if it cannot read them.
         self.wait_with_writes(majority, fault.is_some() || !self.resists_outsiders());
         self.check_calls(majority, fault)
     }
@@ -97,7 +104,8 @@ impl Swarm {
         let is_served = |id: &NodeId| members.contains(*id) && self.are_linked(leader, *id);
         let served: Vec<NodeId> = majority.iter().copied().filter(is_served).collect();
         let end = self.sim.now() + SERVICE;
-        // A leader that fails the first write gets no second attempt.
+        // The check may start over only after the leader has served a write, so a failure of this
+        // first write is fatal.
         if let Err(failure) = self.check_call(leadership, leader, "a write", write()) {
             panic!("{}", failure.message);
         }
@@ -120,7 +128,8 @@ impl Swarm {
         Ok(leader)
     }
 
-    /// Lets the fixed time pass. Only a write reveals a hung disk, so the leaders get some.
+    /// Runs for the recovery period `WAIT`. Keeps proposing writes, because an idle leader would
+    /// not notice a hung disk.
     fn wait_with_writes(&mut self, majority: &Majority, without_outsiders: bool) {
         let end = self.sim.now() + WAIT;
         while self.sim.now() < end {
@@ -139,7 +148,8 @@ impl Swarm {
         match fault {
             SharedFault::HungFiles => self.ids().into_iter().for_each(|id| self.hang_files(id)),
             SharedFault::FullDisks => majority.iter().for_each(|&id| self.fill_disks(id)),
-            // Such a storage cannot be slow, so the disks would not be equal.
+            // A storage with instant writes cannot be slowed, so the disks would not be equally
+            // slow.
             SharedFault::SlowDisks if majority.iter().any(is_instant) => {}
             SharedFault::SlowDisks => self.slow_down_disks(),
         }

@@ -1,8 +1,9 @@
 //! The swarm test whose nodes run [the real storage](crate::real_disk).
 //!
-//! Nothing repairs a directory before a restart that the manual permits: after a kill, a power
-//! failure or a failed fsync, and once a node has reported that it replaced damaged data. Nodes
-//! also start on full disks, and get more space if that fails.
+//! Wherever the manual promises that a node can restart, the test restarts it without repairing its
+//! data directory. That is after a kill, a power failure or a failed fsync, and after the node has
+//! reported replacing damaged data. Nodes are also started on full disks, and get more space only
+//! if the start fails.
 
 use std::sync::MutexGuard;
 
@@ -40,8 +41,8 @@ impl Swarm {
         self.sim.disk(id).real().expect("the test has real disks")
     }
 
-    /// After each fault, salvages copies of some directories, and restarts most nodes that are
-    /// down. Often they crash again at once.
+    /// Injects `many` faults. After each, tests salvage on copies of some data directories, and
+    /// restarts most nodes that are down. A restarted node is often made to crash again soon.
     fn cause_faults_and_restart(&mut self, many: usize) {
         for _ in 0..many {
             if !self.one_in(3) {
@@ -66,7 +67,8 @@ impl Swarm {
         }
     }
 
-    /// Most faults reach little in a cluster that commits nothing.
+    /// Repairs the cluster if it has no leader, because most faults exercise little code while
+    /// nothing is being committed.
     fn ensure_leader(&mut self) {
         if self.sim.leader().is_none() {
             self.repair();
@@ -88,7 +90,7 @@ impl Swarm {
         }
     }
 
-    /// Lets the node crash later, during an access of a random kind.
+    /// Arranges for the node to crash during a later disk operation of a randomly chosen kind.
     pub(super) fn set_crash_point(&mut self, id: NodeId) {
         use CrashPoint::*;
         let point = self.choose(&[
@@ -103,8 +105,9 @@ impl Swarm {
         self.real_disk(id).crash_point = Some(point);
     }
 
-    /// Flips a bit in a file of the leader, which a lagging node or a backup then needs. If the
-    /// leader reports a repair, the file stays damaged, and often the leader crashes at once.
+    /// Flips a bit in the leader's log or snapshot, and makes the leader read it for a lagging node
+    /// or a backup. If the leader reports that it has repaired the damage, the test leaves the bit
+    /// flipped, and usually restarts the leader at once to verify the repair.
     pub(super) fn corrupt_leaders_file(&mut self) {
         self.repair();
         self.ensure_leader();
@@ -134,7 +137,8 @@ impl Swarm {
             let node = sim.machines[&id].node.as_ref().filter(|_| sim.is_up(id));
             node.map(|node| node.shared.disk_status(sim.clock(id)))
         };
-        // The report of an earlier repair must not be mistaken for that of this one.
+        // Skip a node that has already had failed reads, because its report of that earlier repair
+        // could be mistaken for a repair of the new damage.
         if status(&self.sim).is_none_or(|disk| disk.failed_reads > 0) {
             return;
         }
@@ -158,7 +162,7 @@ impl Swarm {
                 self.cause(Fault::Restart, id);
             }
         } else {
-            // The manual promises no restart with this file, so let the fault be a transient one.
+            // Undo the flip, because a node is not guaranteed to restart with unrepaired damage.
             folder.flip_bit(file, offset);
         }
     }

@@ -25,8 +25,9 @@ pub(super) fn settled(sim: &Sim) -> Option<&Raft> {
     (all && leader.transferring_to().is_none()).then_some(leader)
 }
 
-/// Whether the registry has the true folder of each member whose storage has an identity. A leader
-/// without one begins no registry.
+/// Whether the leader's registry has the correct data directory ID for every member that has such
+/// an ID. A leader whose own storage has no ID does not create a registry, so none is required
+/// then.
 fn is_registered(sim: &Sim, leader: &Raft) -> bool {
     let Some(registry) = leader.registry() else {
         return leader.folder().is_none();
@@ -45,7 +46,7 @@ fn calls_have_ended(sim: &Sim) -> bool {
     running.all(|node| !node.callers.are_busy())
 }
 
-/// What a cluster still lacks for its recovery.
+/// Describes why the cluster has not fully recovered yet, or returns `None` if it has.
 fn unfinished(sim: &Sim) -> Option<&'static str> {
     match settled(sim) {
         None => Some("the members do not catch up"),
@@ -59,7 +60,8 @@ impl Swarm {
     pub(super) fn recover(&mut self) -> NodeId {
         self.end_faults();
         self.expect_snapshots();
-        // A node that was told of its removal may be needed again, and asks after a long pause.
+        // The limit is generous because the election may need a node that was told it had been
+        // removed. Such a node contacts the others again only after a long pause.
         self.expect(TIMEOUT * 150, "no leader commits its log", |sim| {
             let leader = sim.leader().and_then(|id| sim.raft(id));
             leader.is_some_and(|raft| {
@@ -69,12 +71,14 @@ impl Swarm {
                         .all(|id| !raft.members().votes(id) || sim.term(id) == raft.term())
             })
         });
-        // Without pre-vote, a removed node disturbs the others until it is stopped.
+        // Shut down the non-members, because without pre-vote a removed node keeps disrupting the
+        // others.
         let members = self.members();
         let mut pause = TIMEOUT;
         for id in self.ids().into_iter().filter(|&id| !members.contains(id)) {
             self.sim.shut_down(id);
-            // It may lag. A member remembers for this long which folders it has named.
+            // The stopped node may have lagged, and reported outdated data directory IDs. Members
+            // remember such reports for three election timeouts, so wait until they expire.
             pause = TIMEOUT * 3;
         }
         for pause in [pause, Duration::ZERO] {
@@ -83,7 +87,7 @@ impl Swarm {
             if let Some(what) = unfinished(&self.sim) {
                 panic!("without faults, {what} within {:?}", TIMEOUT * 30);
             }
-            // A log that has caught up may need a snapshot only now.
+            // Check again, because a node may need a snapshot now that it has caught up.
             self.expect_snapshots();
             self.sim.run_for(pause);
         }
@@ -111,10 +115,11 @@ impl Swarm {
             .ids()
             .any(|id| self.sim.is_up(id) && self.sim.disk(id).has_failed())
         {
-            // A leader that has lost data may still hand over, and stops after that.
+            // A leader that has lost data first transfers its leadership and then stops. Let it
+            // finish, so that it can be restarted below.
             self.sim.run_for(TIMEOUT * 2);
         }
-        // A preempted thread may still report a failed write.
+        // Give preempted threads time to report a failed write before the nodes are restarted.
         self.sim.run_for(HEARTBEAT * 2);
         let short = Duration::ZERO..Duration::from_micros(500);
         for id in self.ids() {
@@ -135,7 +140,8 @@ impl Swarm {
             .clone()
     }
 
-    /// Makes a call that must succeed without the help of a heartbeat.
+    /// Makes a call that must succeed in less than a heartbeat interval, which shows that it does
+    /// not depend on the next heartbeat.
     fn succeed(&mut self, id: NodeId, what: &str, call: Call) {
         assert!(self.call(id, call), "without faults, {id} refuses {what}");
         self.expect(
@@ -157,7 +163,8 @@ impl Swarm {
         });
     }
 
-    /// Checks that the recovered cluster serves every kind of call, and survives its leader.
+    /// Checks that the recovered cluster serves every kind of call, and fails over if its leader
+    /// crashes.
     pub(super) fn check_service(&mut self, leader: NodeId) {
         if let Err(violation) = linearizable::check(self.sim.history()) {
             panic!("{violation}");
@@ -170,12 +177,13 @@ impl Swarm {
             let committed = self.sim.last_committed();
             self.succeed(id, "a read", Call::Read);
             assert_eq!(self.sim.last_committed(), committed, "a read adds an entry");
-            // Each snapshot is compared with the state that follows from the log.
+            // This also checks the node's state, because the simulator compares every snapshot with
+            // the result of replaying the log.
             self.succeed(id, "a snapshot", Call::Snapshot);
         }
         self.succeed(leader, "a confirmation", Call::Confirm);
         for id in members.learners() {
-            // As `Node::change_members` does.
+            // Wait for the learner to catch up before promoting it, as `Node::change_members` does.
             self.call(leader, Call::Watch(WaitCondition::Learner(id)));
             self.await_calls();
             self.succeed(leader, "a promotion", Call::Change(Change::Promote(id)));
@@ -192,7 +200,8 @@ impl Swarm {
             "a leader with a healthy majority is deposed"
         );
         if let Some(to) = other {
-            // The reply of the target may still be on its way.
+            // Wait until the leader knows that the target is up to date. Its ack may still be in
+            // transit.
             self.expect(HEARTBEAT, "a follower does not confirm the log", |sim| {
                 let followers = sim
                     .raft(leader)

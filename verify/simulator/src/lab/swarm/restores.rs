@@ -10,8 +10,9 @@ use crate::former_member::FormerMember;
 use crate::lab::kv::anything;
 
 impl Swarm {
-    /// Loses the cluster up to three times. The next one begins with the latest backup, or with any
-    /// of this run: one that was restored before, or one of a restored cluster.
+    /// Destroys and restores the cluster up to three times. Each restore uses either the latest
+    /// backup or a random backup from this run. So a backup may be restored twice, or may come from
+    /// a cluster that was itself restored.
     pub(super) fn restore_backups(&mut self) {
         let mut backups = Vec::new();
         for _ in 0..self.choose(&[1, 1, 2, 3]) {
@@ -86,7 +87,8 @@ impl Swarm {
         }
     }
 
-    /// The operator adds a node without emptying its storage, and later corrects that mistake.
+    /// Simulates an operator's mistake: adds a node that still has its storage from before the
+    /// restore. Then corrects the mistake by removing the node and giving it an empty disk.
     fn add_former_member(&mut self, leader: NodeId, settings: Settings, storage: Stored) {
         let (id, address) = (settings.id, String::new());
         self.sim.crash(id);
@@ -106,7 +108,7 @@ impl Swarm {
         self.start(id);
     }
 
-    /// Repeats a change until the only voter has committed it.
+    /// Retries a membership change until `leader`, which must be the only voter, has committed it.
     fn commit_change(&mut self, leader: NodeId, change: Change) {
         let (before, end) = (self.committed_members(), self.sim.now() + TIMEOUT * 30);
         while self.committed_members() == before {

@@ -1,8 +1,9 @@
-//! Gives the ID of a removed member to a node with an empty data directory, its *successor*.
+//! Reuses the ID of a removed member (the *predecessor*) for a node with an empty data directory
+//! (the *successor*).
 //!
-//! Biglock's guards cannot make that safe in every situation; see "Replace a node" in
-//! `docs/operations.md`. No check tolerates the resulting harm. Instead, the simulated operator
-//! avoids the documented situations:
+//! Biglock's guards cannot make this safe in every situation; see "Replace a node" in
+//! `docs/operations.md`. The simulator's safety checks are not relaxed for the unsafe situations.
+//! Instead, the simulated operator avoids them:
 //!
 //! - A successor does not restart while it could campaign as its predecessor, or vote for a lagging
 //!   node that confuses the two. It is removed instead.
@@ -22,29 +23,33 @@ use super::{Swarm, TIMEOUT};
 use crate::Sim;
 use crate::goals::Reached;
 
-/// What the committed entries say about the former members with one node ID.
+/// The history of the removed members that previously had a reused node ID.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Predecessor {
-    /// The commit index when the ID was reused. A successor with this entry needs no guard.
+    /// The commit index when the ID was reused. Once the new node has stored this entry, it is safe
+    /// to restart and promote.
     replaced_at: u64,
-    /// A log that reaches this index tells the successor from the predecessor, because it has
-    /// either the predecessor's directory identity or its removal.
+    /// A node whose log reaches this index can distinguish the ID's new owner from the old one,
+    /// because the log records either the old owner's data directory ID or its removal.
     distinct_from: u64,
-    /// Whether the predecessor was a voter at an index where nothing tells the two apart.
+    /// Whether the predecessor was a voter at a log index where no registered data directory ID
+    /// distinguishes it from the new node.
     voted_unregistered: bool,
-    /// Whether it was such a voter after a promotion, and not only as an initial member.
+    /// Like `voted_unregistered`, but true only if the predecessor had become a voter by promotion,
+    /// rather than as an initial member.
     promoted_unregistered: bool,
     /// The latest term in which a predecessor has requested votes.
     campaigned_in: Term,
 }
 
 impl Swarm {
-    /// Gives a removed node an empty disk, if there is one whose ID may be reused.
+    /// Picks a removed node whose ID is safe to reuse, gives it an empty disk, and returns its ID.
     pub(super) fn reuse_an_id(&mut self) -> Option<NodeId> {
         let leader = ready_leader(&self.sim)?.id();
         let is_free = |id: &NodeId| self.sim.machines[id].boot > 0 && self.has_left(*id);
         let mut free: Vec<NodeId> = self.sim.ids().filter(is_free).collect();
-        // A lagging node is more useful as one that remembers former members.
+        // Usually avoid wiping a lagging node. Its outdated view of the membership makes it more
+        // useful as a peer that could confuse a new node with its predecessor.
         let keeps_lagging = !self.one_in(3);
         free.retain(|id| *id != leader && !(keeps_lagging && self.fleet.lagging.contains(id)));
         let any = self.sim.random().choice(&free)?;
@@ -68,7 +73,9 @@ impl Swarm {
         Some(id)
     }
 
-    /// Replays the committed entries. A successor without an identity cannot use the registry.
+    /// Collects the history of the former owners of `id` from the committed entries and the sent
+    /// messages. A registered data directory ID distinguishes them from the new node only if
+    /// `successor_has_identity` is true.
     fn predecessor(&self, id: NodeId, successor_has_identity: bool) -> Predecessor {
         let sent = self
             .sim
@@ -117,16 +124,18 @@ impl Swarm {
         })
     }
 
-    /// The predecessor of a node that still lacks entries from before its ID was reused.
+    /// Returns the predecessor of `id` if the ID was reused, and the new node has not yet stored
+    /// all entries that were committed before the reuse.
     fn replayed_predecessor(&self, id: NodeId) -> Option<Predecessor> {
         let former = self.fleet.predecessors.get(&id).copied();
         former.filter(|former| !self.has_stored(id, former.replaced_at))
     }
 
-    /// Whether another node lags so far that it could take the successor `id` for its predecessor.
+    /// Whether another node lags so far that it could mistake the new owner of `id` for the old
+    /// one.
     fn is_confused_with(&self, id: NodeId, former: Predecessor) -> bool {
-        // This includes other successors. Once one has its predecessor's removal, it may campaign
-        // like any node that does not know its removal to be committed.
+        // Other nodes with reused IDs count too. Once such a node has stored its predecessor's
+        // removal, it may campaign, like any node that does not know that its removal is committed.
         self.sim.ids().any(|other| {
             other != id
                 && !self.fleet.offline.contains(&other)
@@ -134,13 +143,15 @@ impl Swarm {
         })
     }
 
-    /// Whether the successor `id` could campaign as its predecessor until it hears from a leader.
+    /// Whether the new owner of `id`, if restarted now, could mistake itself for its predecessor
+    /// and campaign before it hears from a leader.
     fn could_campaign_as(&self, id: NodeId, former: Predecessor) -> bool {
         let has_early_snapshot = |other| {
             let index = self.sim.disk(other).inspect(|it| it.log.before().index);
             (1..former.distinct_from).contains(&index)
         };
-        // An on-disk state machine can take such a snapshot right after the restart.
+        // The node may get a snapshot from before `distinct_from`: either from another node, or
+        // from its own on-disk state machine, which can take one right after the restart.
         let may_get_one =
             self.sim.disk(id).state.is_some() || self.sim.ids().any(has_early_snapshot);
         // A node campaigns until it knows that its removal is committed, even if that removal was
@@ -153,12 +164,14 @@ impl Swarm {
             || (former.voted_unregistered && may_get_one)
     }
 
-    /// False for a node that may never start again, which the cluster must not need as a voter.
+    /// Whether `id` is safe to promote. The quorum must not depend on a node that may never start
+    /// again: one that is offline, or that has a reused ID and is still catching up.
     pub(super) fn may_promote(&self, id: NodeId) -> bool {
         !self.fleet.offline.contains(&id) && self.replayed_predecessor(id).is_none()
     }
 
-    /// Whether a node that is down stays down. Takes a successor offline if its start is unsafe.
+    /// Whether the stopped node `id` must not be started. If its ID was reused and a restart would
+    /// be unsafe, this also takes the node out of service.
     pub(super) fn stays_offline(&mut self, id: NodeId) -> bool {
         if let Some(former) = self.replayed_predecessor(id)
             && (self.could_campaign_as(id, former) || self.is_confused_with(id, former))
@@ -183,7 +196,8 @@ impl Swarm {
         }
     }
 
-    /// Lets only the leader reach this node. Returns whether it answered an AppendEntries in time.
+    /// Temporarily blocks messages to `id` from everyone but the leader. Returns whether `id`
+    /// answered an AppendEntries in that time.
     fn hears_leader_first(&mut self, id: NodeId) -> bool {
         let Some(leader) = ready_leader(&self.sim).map(Raft::id) else {
             return false;
@@ -201,7 +215,8 @@ impl Swarm {
         has_answered
     }
 
-    /// Records whether a successor is stuck in a configuration in which its predecessor votes.
+    /// Records two reachability goals for a node with a reused ID that is still catching up: its
+    /// current configuration lists its predecessor as a voter, or that of a connected node does.
     pub(super) fn note_old_configuration(&mut self, id: NodeId) {
         let Some((former, raft)) = self.replayed_predecessor(id).zip(self.sim.raft(id)) else {
             return;

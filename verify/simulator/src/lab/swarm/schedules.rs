@@ -17,21 +17,21 @@ use crate::machine::Machine;
 /// The number of faults in a schedule.
 pub(super) const LENGTH: usize = 200;
 
-/// Clocks jump, nodes campaign at any time, and the members change in any way, among crashes and
-/// faults of the network.
+/// Combines crashes and network faults with clock jumps, early campaigns and arbitrary membership
+/// changes.
 pub fn safety_holds_under_random_schedules(seed: u64) {
     run(seed, Focus::Schedules);
 }
 
-/// Liveness (5.6): after such a schedule with fixed members, a leader is elected in time, all
-/// members follow it, and it stays. They apply its next proposal.
+/// Liveness (§5.6 of the Raft paper): after random faults without membership changes, a stable
+/// leader is elected in time. All members must follow it and apply its next proposal.
 pub fn once_the_network_heals_a_leader_is_elected_and_stays(seed: u64) {
     let mut swarm = Swarm::new(seed, Focus::Schedules);
     swarm.kinds.retain(|kind| !matches!(kind, Fault::AnyChange));
     let length = swarm.sim.random().usize(..LENGTH / 2);
     swarm.cause_faults(length);
     swarm.end_faults();
-    // The timers that are overdue fire.
+    // Let any overdue timers fire first.
     swarm.sim.run_for(TIMEOUT);
     swarm.expect(TIMEOUT * 29, "the members follow no leader", |sim| {
         settled(sim).is_some()
@@ -51,7 +51,7 @@ pub fn once_the_network_heals_a_leader_is_elected_and_stays(seed: u64) {
 }
 
 impl Swarm {
-    /// The clock of a node jumps ahead. A write that is under way then seems slow.
+    /// Makes a node's clock jump ahead. The node may then report a write in progress as slow.
     pub(super) fn jump_clock(&mut self, id: NodeId) {
         let time = between(self.sim.random(), &(Duration::ZERO..TIMEOUT / 2));
         self.slowed.insert(id);
@@ -68,7 +68,8 @@ impl Swarm {
         self.sim.enter(id, "campaigns", Machine::campaign_early);
     }
 
-    /// Requests any change for a node, whatever remains of the cluster.
+    /// Requests a random membership change for `id`, without checking that a working majority
+    /// remains.
     pub(super) fn request_any_change(&mut self, id: NodeId) {
         let (leader, address) = (self.any_leader(), String::new());
         let change = self.choose(&[

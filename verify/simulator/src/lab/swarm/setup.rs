@@ -16,24 +16,28 @@ use crate::{Disk, DiskFaults, Event, Sim};
 #[derive(Clone, Copy, Default)]
 pub(super) struct Shared {
     pub(super) identities: bool,
-    /// Whether some storages have no identity even if the others have one.
+    /// Whether some nodes get a minimal storage, which has no data directory ID even if
+    /// `identities` is set.
     pub(super) simple_storages: bool,
     pub(super) leases: bool,
     pub(super) pre_vote: bool,
     pub(super) process_checks: bool,
     pub(super) long_messages: bool,
     pub(super) check_quorum: bool,
-    /// Whether all replies have an address. Otherwise some nodes run an earlier release.
+    /// Whether all nodes put the cluster ID in their replies. Otherwise some omit it, as older
+    /// releases do.
     pub(super) addresses_replies: bool,
-    /// Whether some process checks of each node are wrong.
+    /// Whether each node's failure detector occasionally raises a false alarm.
     pub(super) sporadic_checks: bool,
-    /// Whether the cluster is lost, and restored from a backup.
+    /// Whether the run destroys the cluster and restores it from a backup.
     pub(super) restores: bool,
-    /// Whether most nodes have their state on disk.
+    /// Whether most nodes have an on-disk state machine.
     states_on_disk: bool,
-    /// Whether all nodes have succession in order. Otherwise half of them have.
+    /// Whether all nodes use ordered succession (campaigning in order of node ID). Otherwise about
+    /// half of them do.
     ordered_succession: bool,
-    /// The longest election timeout, if all nodes have the same.
+    /// The maximum election timeout of all nodes. If `None`, each node picks its own at every
+    /// start.
     timeout: Option<Duration>,
     max_payload: usize,
 }
@@ -117,7 +121,7 @@ impl Swarm {
             instant: !is_real && self.one_in(8),
             ..DiskFaults::default()
         });
-        // As the storage in the manual: it has only `load` and `write`.
+        // A minimal storage like the manual's example, which implements only `load` and `write`.
         if self.shared.simple_storages && self.one_in(3) {
             return disk;
         }
@@ -140,7 +144,8 @@ impl Swarm {
         }
     }
 
-    /// Gives a machine that is down another disk. That takes longer than any message.
+    /// Replaces the disk of a machine that is down. Also discards the messages from and to the
+    /// machine, on the assumption that replacing a disk takes longer than any network delay.
     pub(super) fn replace_disk(&mut self, id: NodeId, disk: Disk) {
         self.sim.act(format!("server {} gets another folder", id.0));
         self.machine(id).disk = disk;
@@ -168,7 +173,7 @@ impl Swarm {
         if self.sim.is_up(id) {
             return;
         }
-        // It may have stopped because of its disk.
+        // Clean up the previous node first, in case it stopped itself after a disk failure.
         self.sim.shut_down(id);
         self.machine(id).foreign_node = None;
         if !self.stays_offline(id) {
@@ -195,7 +200,8 @@ impl Swarm {
         let before = self.machine(id).settings.clone();
         let longest = self.choose(&[TIMEOUT / 2, TIMEOUT * 2 / 3, TIMEOUT]);
         let longest = self.shared.timeout.unwrap_or(longest);
-        // A node that restarts without its lease forgets its promise.
+        // Never turn leases off across a restart. The node would forget its promise not to vote
+        // during the leader's lease.
         let has_lease = before.lease.is_some() || (self.shared.leases && self.one_in(2));
         Settings {
             election_timeout_min: longest / 2,

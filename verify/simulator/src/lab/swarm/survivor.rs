@@ -43,8 +43,8 @@ impl Swarm {
         self.sim.context.reaches(Reached::RecoveredCluster, true);
     }
 
-    /// Replaces all machines and clients by node `id` with this disk, and waits until it has
-    /// applied its log. From now on the properties judge the new cluster.
+    /// Discards all machines and clients, starts node `id` alone on `disk`, and waits until it has
+    /// applied its log. The simulator's checks are reset to apply to this new cluster.
     fn begin_recovered_cluster(&mut self, id: NodeId, disk: Disk) {
         enforce(linearizable::check(self.sim.history()).map(drop));
         let (sim, stored) = (&mut self.sim, disk.inspect(Stored::clone));
