@@ -12,8 +12,8 @@
 //! | [`disk_faults`], [`network_faults`], [`mixed_faults`] | faults that the course omits |
 //! | [`degraded`] | service while disks are damaged or hang |
 //! | [`giving_way`] | when a leader steps down for a hung log, hung files or its state machine |
-//! | [`narrow_links`] | links with a rate and a queue |
-//! | [`succession`] | how soon the next leader follows, with the default settings |
+//! | [`narrow_links`] | links with limited bandwidth and a bounded queue |
+//! | [`succession`] | failover latency with the default settings |
 //! | [`timeout_ranges`] | elections with narrow and wide ranges of timeouts |
 //! | [`swarm`] | nodes with all features, random settings and random faults |
 //!
@@ -61,7 +61,8 @@ use failure::attempt;
 pub use retired::{RETIRED, fencing, lagging, liveness, members, reads};
 pub use sample::default_sample;
 
-/// The tests of faults under the names that users and bug pages filter by: `holes::...`.
+/// Re-exports the fault tests as `holes::...`, the names that users and the pages in `verify/bugs`
+/// use to select them.
 pub mod holes {
     pub use super::disk_faults::*;
     pub use super::mixed_faults::*;
@@ -79,8 +80,8 @@ pub struct Test {
     pub seeds: u64,
 }
 
-/// The list of all tests. It is passed to the macro `$with`. The numbers are the default numbers of
-/// seeds.
+/// Passes the list of all tests to the macro `$with`. The number after each test is its default
+/// number of seeds.
 #[macro_export]
 macro_rules! lab_suite {
     ($with:ident) => {
@@ -231,7 +232,7 @@ macro_rules! list {
 
 lab_suite!(list);
 
-/// Finds a test by its name, or by that of a retired test which it replaces.
+/// Finds a test by name. The name of a retired test resolves to the test that replaced it.
 pub fn find(name: &str) -> Option<&'static Test> {
     let retired = RETIRED.iter().find(|(former, _)| *former == name);
     let name = retired.map_or(name, |(_, now)| now);

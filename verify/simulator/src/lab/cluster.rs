@@ -26,24 +26,24 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster in a good network.
+    /// Creates a cluster on a reliable network.
     pub fn new(seed: u64, nodes: u64) -> Cluster {
         Cluster::of(Sim::new(seed, nodes))
     }
 
-    /// The same in the course's unreliable network.
+    /// Creates a cluster on the unreliable network of the MIT labs.
     pub fn unreliable(seed: u64, nodes: u64) -> Cluster {
         let mut cluster = Cluster::new(seed, nodes);
         cluster.sim.network().weather = LinkFaults::unreliable();
         cluster
     }
 
-    /// The same with other settings.
+    /// Creates a cluster on a reliable network, and applies `change` to each node's settings.
     pub fn with(seed: u64, nodes: u64, change: impl Fn(&mut Settings)) -> Cluster {
         Cluster::of(Sim::with(seed, nodes, change))
     }
 
-    /// The same with other disks.
+    /// Creates a cluster on a reliable network, with the given disk latency and faults.
     pub fn on_disks(seed: u64, nodes: u64, disks: DiskFaults) -> Cluster {
         let mut sim = Sim::of_machines(seed, nodes, disks, |_| {});
         sim.start_all();
@@ -71,7 +71,7 @@ impl Cluster {
         ids[self.sim.random().usize(..ids.len())]
     }
 
-    /// The machine `many` places after this one, in a circle.
+    /// The machine `many` places after `id` in order of node ID, wrapping around at the end.
     pub fn after(&self, id: NodeId, many: usize) -> NodeId {
         let ids = self.ids();
         let at = ids.iter().position(|&other| other == id).unwrap_or(0);
@@ -83,7 +83,7 @@ impl Cluster {
         self.sim.run_for(time);
     }
 
-    /// Advances the time by a random number of milliseconds up to this one.
+    /// Advances the time by a random duration of less than `millis` milliseconds.
     pub fn sleep_up_to(&mut self, millis: u64) {
         let millis = self.sim.random().u64(..millis);
         self.sleep(Duration::from_millis(millis));
@@ -114,7 +114,8 @@ impl Cluster {
         self.connected.contains(&id)
     }
 
-    /// `action` describes the change in the diagram of a failure.
+    /// Updates the network so that only the `connected` machines can communicate. `action` labels
+    /// the change in the diagram that is printed if the test fails.
     fn rewire(&mut self, action: String) {
         let connected: Vec<NodeId> = self.connected.iter().copied().collect();
         self.sim.partition(&[&connected]);
@@ -211,11 +212,12 @@ impl Cluster {
         self.agree_on(&command, machines, again)
     }
 
-    /// Proposes at the current leader until `machines` have applied the command. With `again`,
-    /// repeats the proposal after two seconds. Returns its index.
+    /// Proposes `command` at the leader, waits until at least `machines` nodes have applied it, and
+    /// returns its index. An attempt times out after two seconds, and is retried only if `again` is
+    /// set.
     ///
     /// # Panics
-    /// If that takes more than ten seconds.
+    /// If an attempt fails and `again` is false, or if no attempt succeeds within ten seconds.
     pub fn agree_on(&mut self, command: &Bytes, machines: usize, again: bool) -> u64 {
         let end = self.sim.now() + Duration::from_secs(10);
         while self.sim.now() < end {

@@ -6,13 +6,14 @@ use std::fmt;
 
 use crate::pairs::Pairs;
 
-/// From this number of swarm runs on, each pair must have occurred.
+/// With at least this many swarm runs, a pair of features or faults that never occurred together is
+/// a failure.
 const LONG_RUN: u64 = 3000;
 
-/// How many missing pairs a short run names.
+/// How many missing pairs the report lists if there were fewer than `LONG_RUN` runs.
 const LISTED: usize = 10;
 
-/// The pairs that some swarm runs have covered.
+/// The pairs of features and faults that occurred together in a set of swarm runs.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Coverage {
@@ -21,19 +22,20 @@ pub struct Coverage {
 }
 
 thread_local! {
-    /// A test returns nothing, so its runs leave their pairs here.
+    /// The coverage collected on this thread. Test functions have no return value, so they record
+    /// it here.
     static OF_THREAD: Cell<Coverage> = Cell::default();
 }
 
 impl Coverage {
-    /// Records a run of this thread that has passed.
+    /// Adds the pairs of a successful run to this thread's coverage.
     pub(super) fn record(pairs: Pairs) {
         let mut all = OF_THREAD.get();
         all.add(&Coverage { runs: 1, pairs });
         OF_THREAD.set(all);
     }
 
-    /// Takes what the runs of this thread have covered.
+    /// Returns this thread's coverage, and resets it.
     pub(super) fn take() -> Coverage {
         OF_THREAD.take()
     }
@@ -48,7 +50,8 @@ impl Coverage {
         self.runs == 0
     }
 
-    /// Whether a pair is missing after so many runs that the swarm can hardly produce it.
+    /// Whether a pair is still missing after at least `LONG_RUN` runs, which suggests that the
+    /// swarm tests cannot produce it.
     pub fn has_gap(&self) -> bool {
         self.runs >= LONG_RUN && !self.pairs.missing().is_empty()
     }

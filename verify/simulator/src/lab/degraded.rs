@@ -11,7 +11,8 @@ use super::cluster::{BUDGET, Cluster};
 use super::load::lead;
 use crate::Sim;
 
-/// A node whose disk has files, so that it reads its log and its snapshots.
+/// The leader in these tests. Node 2's simulated disk has files, so the node reads old entries and
+/// snapshots back from disk and can run into damage.
 const LEADER: NodeId = NodeId(2);
 
 const LAGS: NodeId = NodeId(1);
@@ -25,7 +26,8 @@ fn metrics(sim: &Sim, id: NodeId) -> Metrics {
     node.expect("a node that runs").shared.metrics()
 }
 
-/// A cluster in which these nodes are down, and have missed more than the leader has in memory.
+/// Creates a cluster in which the `lagging` nodes are down, and have missed more entries than the
+/// leader keeps in memory.
 fn with_lagging(seed: u64, nodes: u64, lagging: &[NodeId]) -> Cluster {
     let mut cluster = Cluster::new(seed, nodes);
     lead(&mut cluster, LEADER);
@@ -38,9 +40,9 @@ fn with_lagging(seed: u64, nodes: u64, lagging: &[NodeId]) -> Cluster {
     cluster
 }
 
-/// Lets the leader take a snapshot, and drop its log.
+/// Makes the leader take a snapshot and compact its log.
 fn compact(cluster: &mut Cluster) {
-    // Followers that have replied lately keep the log.
+    // Wait first, because the leader retains entries for followers that have replied recently.
     cluster.sleep(2 * BUDGET);
     cluster.sim.snapshot(LEADER).expect("it runs");
     cluster.sleep(BUDGET);
@@ -54,7 +56,8 @@ fn damage(cluster: &Cluster) {
     disk.damage_up_to(entries, snapshot);
 }
 
-/// The follower catches up from the same leader, which reads the damaged data only at first.
+/// Damages the leader's data, and starts the lagging follower. The leader must replace the damaged
+/// data after at most four failed reads, and bring the follower up to date in the same term.
 fn expect_replacement(mut cluster: Cluster) {
     let (term, goal) = (cluster.sim.term(LEADER), cluster.sim.last_committed());
     damage(&cluster);
@@ -69,12 +72,13 @@ fn expect_replacement(mut cluster: Cluster) {
     assert_eq!(cluster.sim.raft(LEADER).map(Raft::has_damage), Some(false));
     let failed = metrics(&cluster.sim, LEADER).disk_failed_reads;
     assert!((1..=4).contains(&failed), "{failed} reads have failed");
-    // The disk has nothing damaged that a start needs.
+    // After the repair, the leader must be able to restart from its disk.
     cluster.restart(LEADER);
     cluster.finish();
 }
 
-/// The leader cannot read the snapshot that a follower needs, and has applied nothing since.
+/// The leader cannot read the snapshot that a follower needs, and has applied no entries since
+/// taking it. The leader must still replace the snapshot.
 pub fn a_damaged_snapshot_is_replaced(seed: u64) {
     let mut cluster = with_lagging(seed, 3, &[LAGS]);
     compact(&mut cluster);
@@ -86,7 +90,8 @@ pub fn a_damaged_log_is_replaced(seed: u64) {
     expect_replacement(with_lagging(seed, 3, &[LAGS]));
 }
 
-/// The third node is off, so nothing is committed until the follower has caught up.
+/// The leader's data is damaged and the third node is down. The leader must repair its data even
+/// though it cannot commit anything until the lagging follower has caught up.
 pub fn a_commit_needs_the_follower_that_waits(seed: u64) {
     let mut cluster = with_lagging(seed, 3, &[LAGS]);
     if seed.is_multiple_of(2) {
@@ -97,8 +102,11 @@ pub fn a_commit_needs_the_follower_that_waits(seed: u64) {
     expect_replacement(cluster);
 }
 
-/// A new snapshot would have the position of the damaged one, and a commit needs the followers that
-/// wait for it. One node is off, and three of five are healthy.
+/// The leader cannot replace its damaged snapshot, so it must transfer the leadership.
+///
+/// A new snapshot needs a later index than the damaged one, and thus a new commit. But one of the
+/// five nodes is down and two are waiting for the snapshot, so nothing can be committed. The three
+/// healthy nodes still form a majority.
 pub fn a_leader_that_cannot_replace_hands_over(seed: u64) {
     let (lagging, off) = ([LAGS, NodeId(5)], NodeId(4));
     let mut cluster = with_lagging(seed, 5, &lagging);
@@ -117,7 +125,8 @@ pub fn a_leader_that_cannot_replace_hands_over(seed: u64) {
     cluster.finish();
 }
 
-/// No replacement can be read. The leader transfers its leadership, and stops.
+/// All reads from the leader's disk fail, even for the snapshots that it writes to replace damaged
+/// data. The leader must transfer its leadership and stop.
 pub fn a_dying_disk_stops_its_node(seed: u64) {
     let mut cluster = with_lagging(seed, 3, &[LAGS]);
     cluster.sim.disk(LEADER).damage_up_to(u64::MAX, u64::MAX);
@@ -133,7 +142,8 @@ pub fn a_dying_disk_stops_its_node(seed: u64) {
     cluster.agree(2, false);
 }
 
-/// The leader's read for a follower hangs, and it has nothing to write.
+/// The leader's disk hangs while it reads entries for a follower, and no write is pending that
+/// would reveal the hang. Heartbeats must continue, and the follower must still catch up.
 pub fn a_hung_read_moves_the_leadership(seed: u64) {
     let mut cluster = with_lagging(seed, 3, &[LAGS]);
     cluster.sleep(BUDGET);
@@ -150,7 +160,8 @@ pub fn a_hung_read_moves_the_leadership(seed: u64) {
     );
 }
 
-/// The disk of a follower hangs, and then that of the leader.
+/// First a follower's disk hangs, and then the leader's. The metrics must report each hang, and
+/// clear afterwards.
 pub fn hung_disks_are_reported(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     lead(&mut cluster, LEADER);
@@ -166,7 +177,8 @@ pub fn hung_disks_are_reported(seed: u64) {
         for id in cluster.ids() {
             let seen = metrics(&cluster.sim, id);
             assert_eq!(seen.disk_hung, u64::from(id == hung), "the disk of {id}");
-            // A former leader cannot enter the next term, so it does not reply.
+            // Only a hung follower is reported as stalled. A hung former leader cannot persist the
+            // new term, so it does not reply to the new leader at all.
             let sees_follower = hung == LAGS && id == LEADER;
             assert_eq!(seen.disk_stalled_followers, u64::from(sees_follower));
         }
@@ -179,7 +191,8 @@ pub fn hung_disks_are_reported(seed: u64) {
     cluster.finish();
 }
 
-/// The result of the guard, for a caller that wants to remove this voter now.
+/// Runs the leader's safety check for removing `voter`, without removing it. The check passes if a
+/// majority of the remaining voters reply and can write.
 fn guard(sim: &mut Sim, voter: NodeId) -> Result<(), ChangeRefused> {
     let (without, asked) = (Some(voter), sim.clock(LEADER));
     let condition = WaitCondition::MemberChange { without, asked };
@@ -191,7 +204,8 @@ fn guard(sim: &mut Sim, voter: NodeId) -> Result<(), ChangeRefused> {
     raft.check_majority_after(&Change::Remove(voter), asked, sim.clock(LEADER))
 }
 
-/// The disk of a follower hangs in an idle cluster. It answers all heartbeats.
+/// A follower's disk hangs in an idle cluster, so the follower still answers heartbeats. The safety
+/// checks for membership changes and leadership transfers must not count it as healthy.
 pub fn guards_count_nodes_that_write(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     lead(&mut cluster, LEADER);
@@ -205,7 +219,8 @@ pub fn guards_count_nodes_that_write(seed: u64) {
     };
     assert_eq!(stalled, [LAGS].into());
     assert_eq!(guard(&mut cluster.sim, LAGS), Ok(()));
-    // Each of the two guards and the transfer append an empty entry.
+    // The follower is three entries behind: the last two `guard` calls and the transfer request
+    // each append an empty entry.
     let (to, entries) = (LAGS, 3);
     let refused = Err(Some(TransferRefused::Behind { to, entries }));
     assert_eq!(cluster.sim.transfer(LEADER, to), refused);

@@ -5,8 +5,8 @@ use biglock_doubles::sweep;
 use super::{Test, giving_way, run, timeout_ranges};
 use crate::chosen_seeds::are_seeds_chosen;
 
-/// Runs a fixed sample of a test's seeds or cells. With `BIGLOCK_FULL_TESTS=1`, `BIGLOCK_SEED` or
-/// `BIGLOCK_SEEDS`, it is the same as [`run`].
+/// Runs a fixed sample of a test's seeds or cases. If `BIGLOCK_FULL_TESTS=1`, `BIGLOCK_SEED` or
+/// `BIGLOCK_SEEDS` is set, this is the same as [`run`].
 pub fn run_at_chosen_depth(test: &Test) {
     if sweep::is_full() || are_seeds_chosen() {
         run(test);
@@ -16,7 +16,7 @@ pub fn run_at_chosen_depth(test: &Test) {
 }
 
 fn sampled(mut test: Test) -> Test {
-    // These tests are quick, and derive some of their cases from the seed.
+    // These tests keep all their seeds, because they are quick and use the seed to select cases.
     let keeps_seeds = test.name.starts_with("succession::") || test.name.starts_with("degraded::");
     if !keeps_seeds {
         test.seeds = test.seeds.div_ceil(25);

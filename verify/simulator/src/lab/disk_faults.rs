@@ -9,8 +9,8 @@ use super::load::{busy, conclude};
 pub use super::retired::disk_faults::*;
 use crate::Sim;
 
-/// The leader's disk stalls for five seconds. Another leader is elected before that, and no
-/// acknowledged data is lost.
+/// The leader's disk stalls for five seconds. Another leader must be elected before the stall ends,
+/// and no acknowledged data may be lost.
 pub fn the_leaders_disk_stalls(seed: u64) {
     let mut cluster = busy(seed, 3, 3);
     let leader = cluster.check_one_leader();
@@ -23,7 +23,7 @@ pub fn the_leaders_disk_stalls(seed: u64) {
         "a leader whose disk is stuck stays"
     );
     let after = cluster.sim.now().since(before);
-    // Three election timeouts until the leader gives up, and an election.
+    // Allow three election timeouts for the leader to step down, plus the time for an election.
     assert!(after < Duration::from_millis(3500), "{after:?}");
     let others: Vec<NodeId> = cluster.ids();
     let committed = cluster.sim.last_committed();

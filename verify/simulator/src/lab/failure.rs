@@ -14,17 +14,17 @@ use crate::recording::{Recording, take_left};
 pub(super) struct Failure {
     pub(super) name: &'static str,
     pub(super) seed: u64,
-    /// Its message.
+    /// The panic message.
     pub(super) message: String,
-    /// The place of the panic in the source, unless the panic has printed it.
+    /// The source location of the panic. Empty if the panic hook has already printed it.
     place: String,
-    /// What the test threw.
+    /// The panic payload.
     pub(super) panic: Box<dyn Any + Send>,
     recording: Option<Recording>,
 }
 
-/// From now on a panic of this thread prints nothing, because [`Failure::print`] has its message.
-/// With `RUST_BACKTRACE=full`, it prints as usual.
+/// Suppresses this thread's panic output, because [`Failure::print`] prints the message later. With
+/// `RUST_BACKTRACE=full`, panics are printed as usual.
 pub(super) fn silence_panics() {
     panics::set_quiet(std::env::var_os("RUST_BACKTRACE").is_none_or(|value| value != "full"));
 }
@@ -34,13 +34,14 @@ pub(super) fn attempt(test: &Test, seed: u64) -> Result<(), Box<Failure>> {
     catch(test.name, seed, test.run)
 }
 
-/// Runs the test `name` within another one. A failure keeps this name and seed.
+/// Runs the test `name` from inside another test. A failure is reported under `name` and `seed`,
+/// not under those of the outer test.
 pub(super) fn run_as<T>(name: &'static str, seed: u64, run: impl FnOnce(u64) -> T) -> T {
     catch(name, seed, run).unwrap_or_else(|failure| resume_unwind(failure))
 }
 
 fn catch<T>(name: &'static str, seed: u64, run: impl FnOnce(u64) -> T) -> Result<T, Box<Failure>> {
-    // What an earlier test left, if it caught a panic itself.
+    // Discard any recording left behind by an earlier test that caught its own panic.
     drop(take_left());
     let of_this_test = |panic: Box<dyn Any + Send>| {
         Box::new(Failure {
@@ -60,7 +61,8 @@ impl Failure {
     /// Prints the last events of each server, the message, and then `more`.
     pub(super) fn print(&self, more: &str) {
         let diagram = self.diagram().unwrap_or_else(|| self.line());
-        // In one write, because the other threads print their failures at the same time.
+        // Print with a single write, so that the output does not interleave with other threads'
+        // failures.
         let text = format!("\n{diagram}\n{more}");
         eprint!("{text}");
     }

@@ -20,31 +20,32 @@ use super::cluster::Cluster;
 use super::load::lead;
 use crate::{Disk, DiskFaults, NodeEvent, Outcome, Sim, Ticket, lab_settings};
 
-/// The longest election timeout.
+/// The maximum election timeout.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The time of a slow access or job. A leader takes it for a hang.
+/// The duration of a slow file access or state machine operation. It is long enough that a leader
+/// considers the operation hung.
 const SLOW: Duration = TIMEOUT.saturating_mul(7);
 
-/// Longer than any cell.
+/// Longer than any test case runs.
 const FOR_EVER: Duration = Duration::from_secs(3600);
 
-/// The number of timeouts within which a write is answered: a write may take ten, and the slow
-/// parts and an election follow.
+/// The deadline for answering a write, in election timeouts. It allows ten for a hung disk write to
+/// time out, plus time for slow operations and an election.
 const SOON: u32 = 30;
 
-/// The number of timeouts for which a fault of all nodes lasts.
+/// How long a fault that affects all nodes lasts, in election timeouts.
 const LONG: u32 = 100;
 
 /// The node that leads at first.
 const FIRST: NodeId = NodeId(1);
 
-/// Runs every cell of the table, and lists the wrong ones.
+/// Runs every case in the test matrix, and reports all that fail.
 pub fn every_combination_of_hung_parts(seed: u64) {
     check(seed, &Vec::from_iter((0..).zip(Cell::all())));
 }
 
-/// Runs a sample of the table. Each cell has the same seed as in the whole table.
+/// Runs a sample of the test matrix. Each case gets the same seed as in a full run.
 pub(super) fn check_sample(seed: u64) {
     let cells = sweep::sample((0..).zip(Cell::all()), 30, |(_, it)| {
         [
@@ -70,11 +71,16 @@ fn check(seed: u64, cells: &[(u64, Cell)]) {
     assert!(count == 0, "{count} of {all} cells are wrong:\n{list}");
 }
 
-/// Five voters have their files on one hung volume. Two need a snapshot and two are down, so the
-/// leader can commit nothing, and no other node can win. Then a voter with the whole log returns.
+/// A leader that has backed off from stepping down must step down promptly once a voter returns
+/// that could replace it.
+///
+/// The snapshot files of all five voters hang. Two voters need a snapshot and two are down, so the
+/// leader cannot commit, and no other node can win an election. Then the other nodes' files
+/// recover, and a voter with a complete log returns.
 pub fn a_voter_that_returns_ends_the_patience(seed: u64) {
     voters_return(seed, Part::Works, 1);
-    // With both, the leader commits again, and only its state machine keeps it from answering.
+    // If both crashed voters return, the leader can commit again, but its hung state machine still
+    // keeps it from answering.
     voters_return(seed, Part::Hangs, 2);
 }
 
@@ -86,13 +92,14 @@ fn voters_return(seed: u64, state: Part, returning: usize) {
     };
     let mut run = Run::of(seed, 5, cell, &lagging);
     run.begin_fault(&lagging);
-    // The state machines get an entry that is still committed.
+    // Commit one more entry while there is still a quorum, so that the state machines have work.
     run.pass(1);
     down.iter().for_each(|&id| run.sim.crash(id));
     run.pass(LONG / 2);
     let terms = run.new_terms_within(LONG / 2);
     assert!(terms <= 2, "the step-downs do not become rarer: {terms}");
-    // The next leadership has the longest patience so far.
+    // Wait until the leader steps down and is re-elected. Its backoff before the next step-down is
+    // now the longest so far.
     for leads in [false, true] {
         assert!((run.sim).run_until(TIMEOUT * 2 * LONG, |sim| sim.leads(FIRST) == leads));
     }
@@ -102,7 +109,7 @@ fn voters_return(seed: u64, state: Part, returning: usize) {
     assert_eq!(run.expect_answers(SOON, "after the return"), Ok(()));
 }
 
-/// The cluster of one cell.
+/// The simulated cluster for one test case.
 struct Run {
     sim: Sim,
     cell: Cell,
@@ -121,7 +128,8 @@ impl Run {
         run
     }
 
-    /// A healthy cluster in which these nodes are down, and need a snapshot.
+    /// Creates a cluster without disk faults, in which the `lagging` nodes are down and need a
+    /// snapshot to catch up.
     fn of(seed: u64, nodes: u64, cell: Cell, lagging: &[NodeId]) -> Run {
         let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
         let ids = (1..=nodes).map(NodeId);
@@ -149,7 +157,8 @@ impl Run {
         if !lagging.is_empty() {
             lagging.iter().for_each(|&id| cluster.sim.crash(id));
             cluster.agree(nodes as usize - lagging.len(), true);
-            // Followers that have replied lately keep the log.
+            // Wait first, because the leader retains entries for followers that have replied
+            // recently.
             cluster.sleep(cluster.sim.machines[&FIRST].settings.write_timeout() + TIMEOUT);
             cluster.sim.snapshot(FIRST).expect("it runs");
             cluster.sleep(TIMEOUT);
@@ -161,7 +170,7 @@ impl Run {
         Run { sim, cell }
     }
 
-    /// The parts of the cell become slow or hang, and the lagging nodes return.
+    /// Injects this case's log, file and state machine faults, and restarts the `lagging` nodes.
     fn begin_fault(&mut self, lagging: &[NodeId]) {
         let cell = self.cell;
         for id in Vec::from_iter(self.sim.ids().filter(|&id| cell.place.contains(id))) {
@@ -234,7 +243,8 @@ impl Run {
         let cell = self.cell;
         self.pass(LONG / 2);
         let terms = self.new_terms_within(LONG / 2);
-        // When the time doubles, each node may step down once more, and a vote may be split.
+        // Step-downs back off exponentially. So in the second half of the fault, each of the three
+        // nodes may step down once more, and split votes may use up further terms.
         let limit = if cell.looks_like_one_hung_volume() {
             5
         } else {
@@ -264,14 +274,15 @@ impl Run {
         self.term() - term
     }
 
-    /// Lets this many timeouts pass under the load.
+    /// Runs the write load for `timeouts` election timeouts.
     fn pass(&mut self, timeouts: u32) {
         (0..timeouts).for_each(|_| drop(self.write_for_a_timeout()));
     }
 
-    /// Returns the writes that the leader has accepted.
+    /// Proposes writes, and runs for one election timeout. Returns the writes that were accepted.
     fn write_for_a_timeout(&mut self) -> Vec<Ticket> {
-        // An overload fills the backlog of a node at once.
+        // Three writes of 1,500 bytes exceed `max_unapplied`, so they fill a node's backlog at
+        // once.
         let (count, size) = match self.cell.load {
             Load::Overload => (3, 1500),
             Load::IdleAtFirst | Load::Writes => (1, 1),
@@ -283,7 +294,7 @@ impl Run {
         tickets
     }
 
-    /// Two writes in a row are answered, each within this many timeouts.
+    /// Checks that two successive writes are answered, each within `timeouts` election timeouts.
     fn expect_answers(&mut self, timeouts: u32, when: &str) -> Verdict {
         let is_answered = (0..2).all(|_| self.is_answered_by(self.sim.now() + TIMEOUT * timeouts));
         demand(is_answered, format!("no write is answered {when}"))

@@ -11,7 +11,7 @@ use super::cluster::{BUDGET, Cluster};
 use crate::linearizable;
 use crate::{ClientId, LinkFaults, Plan, Sim};
 
-/// A condition of a test.
+/// A fault or feature that a test can enable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Unreliable,
@@ -19,7 +19,8 @@ enum Condition {
     /// All servers are restarted between the rounds.
     Restarts,
     Snapshots,
-    /// All clients use the same keys, on seven servers. Otherwise each has its own, on five.
+    /// All clients share the same keys, and there are seven servers. Without this condition, each
+    /// client has its own key, and there are five servers.
     SharedKeys,
 }
 
@@ -83,7 +84,7 @@ fn run(seed: u64, clients: u64, conditions: &[Condition]) {
     cluster.finish();
 }
 
-/// About every half second, distributes the servers randomly over two sides.
+/// For one round, splits the servers into two random partitions every 500 to 900 ms.
 fn partition_again_and_again(cluster: &mut Cluster) {
     let end = cluster.sim.now() + ROUND;
     while cluster.sim.now() < end {
@@ -101,7 +102,7 @@ fn partition_again_and_again(cluster: &mut Cluster) {
     }
 }
 
-/// The disks must not hold much more than the state.
+/// Checks that the logs are compacted: no disk may hold much more data than its snapshot.
 fn check_sizes(cluster: &mut Cluster) {
     cluster.agree(cluster.ids().len(), true);
     cluster.sleep(BUDGET);
@@ -111,7 +112,8 @@ fn check_sizes(cluster: &mut Cluster) {
             let state = disk.snapshot_length.map_or(state, |length| length as usize);
             (state, state + disk.log.bytes())
         });
-        // With snapshots in files, the log may grow a little longer than the state.
+        // A node that stores snapshots in files lets its log grow somewhat larger than the
+        // snapshot.
         let limit = 3 * state + 8 * EVERY;
         assert!(
             all <= limit,
@@ -120,7 +122,8 @@ fn check_sizes(cluster: &mut Cluster) {
     }
 }
 
-/// Each client appends to its own key and checks that all its appends are there once, in order.
+/// A client workload that appends to its own key and reads it back. The linearizability check then
+/// shows that each append took effect once, in order.
 fn appends(key: u64) -> Plan {
     let key = format!("key {key}");
     let plan = Plan::new(move |random, number| {
@@ -132,7 +135,7 @@ fn appends(key: u64) -> Plan {
     plan.thinking(pause()).reading_off_log(0.5)
 }
 
-/// Each client runs random commands on a few keys.
+/// A client workload of random commands on five shared keys.
 pub fn anything() -> Plan {
     let plan = Plan::new(|random, number| {
         let key = format!("key {}", random.u8(..5));
@@ -246,22 +249,22 @@ pub fn many_partitions_one_client(seed: u64) {
     run(seed, 1, &[Partitions]);
 }
 
-/// The same with five clients.
+/// Changing partitions, with five clients.
 pub fn many_partitions_many_clients(seed: u64) {
     run(seed, 5, &[Partitions]);
 }
 
-/// Restarts of all, one client.
+/// All servers restart after each round, with one client.
 pub fn persist_one_client(seed: u64) {
     run(seed, 1, &[Restarts]);
 }
 
-/// The same with five clients.
+/// All servers restart after each round, with five clients.
 pub fn persist_concurrent(seed: u64) {
     run(seed, 5, &[Restarts]);
 }
 
-/// The same in the unreliable network.
+/// Restarts on an unreliable network, with five clients.
 pub fn persist_concurrent_unreliable(seed: u64) {
     run(seed, 5, &[Unreliable, Restarts]);
 }
@@ -271,17 +274,17 @@ pub fn persist_partition(seed: u64) {
     run(seed, 5, &[Restarts, Partitions]);
 }
 
-/// The same in the unreliable network.
+/// Restarts and partitions on an unreliable network.
 pub fn persist_partition_unreliable(seed: u64) {
     run(seed, 5, &[Unreliable, Restarts, Partitions]);
 }
 
-/// The same with 15 clients on shared keys, and 7 servers.
+/// Restarts and partitions on an unreliable network, with 7 servers and 15 clients that share keys.
 pub fn persist_partition_unreliable_linearizable(seed: u64) {
     run(seed, 15, &[Unreliable, Restarts, Partitions, SharedKeys]);
 }
 
-/// A server that was disconnected gets a snapshot and serves it.
+/// A server that was disconnected catches up from a snapshot, and then serves reads.
 pub fn snapshot_rpc(seed: u64) {
     let mut cluster = Cluster::with(seed, 3, |settings| {
         settings.snapshot_every = EVERY;
@@ -295,7 +298,7 @@ pub fn snapshot_rpc(seed: u64) {
     }));
     let done = |sim: &Sim| sim.operations(first) == 100;
     assert!(cluster.sim.run_until(10 * BUDGET, done));
-    // The disconnected server, with one of the others.
+    // Swap the followers, so that the leader needs the lagging server for its majority.
     cluster.connect(far);
     cluster.disconnect(near);
     let mut reader = Plan::new(|_, number| (number < 7).then(|| Command::get(format!("{number}"))));
@@ -309,7 +312,7 @@ pub fn snapshot_rpc(seed: u64) {
     cluster.finish();
 }
 
-/// The state is small, and so is the data on the disks.
+/// Many operations on a single key must leave little data on the disks, because logs are compacted.
 pub fn snapshot_size(seed: u64) {
     let mut cluster = Cluster::with(seed, 3, |settings| {
         settings.snapshot_every = EVERY;
@@ -337,7 +340,7 @@ pub fn snapshot_recover(seed: u64) {
     run(seed, 1, &[Restarts, Snapshots]);
 }
 
-/// The same with twenty clients.
+/// Restarts from snapshots, with twenty clients.
 pub fn snapshot_recover_many_clients(seed: u64) {
     run(seed, 20, &[Restarts, Snapshots]);
 }
@@ -347,17 +350,18 @@ pub fn snapshot_unreliable(seed: u64) {
     run(seed, 5, &[Unreliable, Snapshots]);
 }
 
-/// And with restarts.
+/// Snapshots and restarts on an unreliable network.
 pub fn snapshot_unreliable_recover(seed: u64) {
     run(seed, 5, &[Unreliable, Restarts, Snapshots]);
 }
 
-/// And with partitions.
+/// Snapshots, restarts and partitions on an unreliable network.
 pub fn snapshot_unreliable_recover_concurrent_partition(seed: u64) {
     run(seed, 5, &[Unreliable, Restarts, Partitions, Snapshots]);
 }
 
-/// And with 15 clients on shared keys, and 7 servers.
+/// Snapshots, restarts and partitions on an unreliable network, with 7 servers and 15 clients that
+/// share keys.
 pub fn snapshot_unreliable_recover_concurrent_partition_linearizable(seed: u64) {
     let all = [Unreliable, Restarts, Partitions, Snapshots, SharedKeys];
     run(seed, 15, &all);

@@ -2,7 +2,7 @@
 
 use super::cluster::{BUDGET, Cluster};
 
-/// One leader and equal terms, which stay the same without failures.
+/// A leader is elected, and all nodes agree on the term. Without failures, neither changes.
 pub fn initial_election(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     let leader = cluster.check_one_leader();
@@ -19,8 +19,8 @@ pub fn initial_election(seed: u64) {
     cluster.finish();
 }
 
-/// A disconnected leader is replaced and returns without disturbing the new one. There is no leader
-/// without a quorum, and there is one again with it.
+/// A disconnected leader is replaced, and rejoins without disturbing the new leader. No leader is
+/// elected without a quorum, but one is elected once the quorum is restored.
 pub fn re_election(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     let first = cluster.check_one_leader();

@@ -109,8 +109,7 @@ pub fn fail_agree(seed: u64) {
     cluster.finish();
 }
 
-/// With three of five machines disconnected, nothing is committed. After they return, new commands
-/// are.
+/// With three of five machines disconnected, nothing is committed. Commits resume when they return.
 pub fn fail_no_agree(seed: u64) {
     let mut cluster = Cluster::new(seed, 5);
     cluster.agree(5, false);
@@ -131,8 +130,8 @@ pub fn fail_no_agree(seed: u64) {
     let command = cluster.new_command();
     let started = cluster.start(leader, &command);
     let (at, _) = started.expect("it leads");
-    // The no-op of the new leader's term comes first, and possibly the command that was never
-    // committed.
+    // The command follows the new leader's no-op entry, and possibly also the command that was
+    // proposed without a quorum.
     assert!((before + 2..=before + 3).contains(&at.index), "{at:?}");
     cluster.agree(5, true);
     cluster.finish();
@@ -185,7 +184,7 @@ pub fn rejoin(seed: u64) {
     cluster.finish();
 }
 
-/// Logs that differ in 50 entries, several times, become equal again quickly.
+/// A leader quickly backs up over followers' logs that have 50 conflicting entries.
 pub fn backup(seed: u64) {
     let mut cluster = Cluster::new(seed, 5);
     cluster.agree(5, true);
@@ -196,7 +195,7 @@ pub fn backup(seed: u64) {
         }
     };
 
-    // The leader and one follower are separated: 50 entries that are never committed.
+    // Leave the leader with one follower, and append 50 entries that are never committed.
     let first = cluster.check_one_leader();
     for many in 2..5 {
         cluster.disconnect(cluster.after(first, many));
@@ -214,7 +213,7 @@ pub fn backup(seed: u64) {
         cluster.agree(3, true);
     }
 
-    // Their leader and one follower: 50 more entries that are never committed.
+    // Leave the new leader with one follower, and append 50 more entries that are never committed.
     let second = cluster.check_one_leader();
     let mut other = cluster.after(first, 2);
     if second == other {
@@ -224,7 +223,7 @@ pub fn backup(seed: u64) {
     propose(&mut cluster, second);
     cluster.sleep(BUDGET / 2);
 
-    // The first two, and the one that was disconnected.
+    // Connect only the first leader, its follower, and `other`, which has all committed entries.
     for id in cluster.ids() {
         cluster.disconnect(id);
     }

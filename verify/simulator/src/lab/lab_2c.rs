@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::cluster::{BUDGET, Cluster};
 use crate::{LinkFaults, Outcome, Ticket};
 
-/// Restarts of all machines, of the leader and of followers: committed entries stay.
+/// Committed entries survive restarts of all machines, of the leader, and of a follower.
 pub fn persist_1(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     cluster.agree(3, true);
@@ -124,8 +124,8 @@ pub fn unreliable_agree(seed: u64) {
     cluster.finish();
 }
 
-/// Figure 8 with disconnected leaders in place of crashes, in the unreliable network, with long
-/// reordering from round 200.
+/// The scenario of figure 8 in the Raft paper, on an unreliable network. Leaders are disconnected
+/// instead of crashed. From round 200 on, long delays also reorder the messages.
 pub fn figure_8_unreliable(seed: u64) {
     let mut cluster = Cluster::unreliable(seed, 5);
     cluster.agree(1, true);
@@ -162,7 +162,7 @@ pub fn reliable_churn(seed: u64) {
     churn(Cluster::new(seed, 5));
 }
 
-/// The same in the unreliable network.
+/// Like `reliable_churn`, but on an unreliable network.
 pub fn unreliable_churn(seed: u64) {
     churn(Cluster::unreliable(seed, 5));
 }
@@ -185,7 +185,7 @@ fn churn(mut cluster: Cluster) {
             let id = cluster.any();
             cluster.sim.crash(id);
         }
-        // A little less time than a leader needs to stabilise.
+        // Run for 700 ms, so that the next fault often comes just before a leader has stabilised.
         for _ in 0..70 {
             cluster.sleep(BUDGET / 100);
             for client in &mut clients {
@@ -207,8 +207,8 @@ fn churn(mut cluster: Cluster) {
     cluster.finish();
 }
 
-/// A client that proposes its next value at every node, waits for a while for its commitment, and
-/// continues.
+/// A client that proposes a value at every node, waits a limited time for it to commit, and then
+/// moves on to its next value.
 struct Proposer {
     name: u64,
     values: u64,
@@ -265,7 +265,7 @@ fn propose_everywhere(cluster: &mut Cluster) -> Option<NodeId> {
         .last()
 }
 
-/// Usually up to 13 ms, sometimes up to half a second.
+/// Sleeps for a random time: usually up to 13 ms, but one time in ten up to 500 ms.
 fn pause(cluster: &mut Cluster) {
     if chance(cluster, 10) {
         cluster.sleep_up_to(500)

@@ -19,7 +19,7 @@ pub fn snapshot_install(seed: u64) {
     snapshots(seed, &[Trouble::Disconnect]);
 }
 
-/// The same in the unreliable network.
+/// Disconnected followers get snapshots over an unreliable network.
 pub fn snapshot_install_unreliable(seed: u64) {
     snapshots(seed, &[Trouble::Disconnect, Trouble::Unreliable]);
 }
@@ -29,7 +29,7 @@ pub fn snapshot_install_crash(seed: u64) {
     snapshots(seed, &[Trouble::Crash]);
 }
 
-/// The same in the unreliable network.
+/// Crashed followers get snapshots over an unreliable network.
 pub fn snapshot_install_un_crash(seed: u64) {
     snapshots(seed, &[Trouble::Crash, Trouble::Unreliable]);
 }
@@ -103,7 +103,8 @@ fn snapshots(seed: u64, troubles: &[Trouble]) {
     cluster.finish();
 }
 
-/// All machines crash at the same time, five times. The index never decreases.
+/// All machines crash at once, five times over. After each restart, new commands must get higher
+/// log indexes than before.
 pub fn snapshot_all_crash(seed: u64) {
     let mut cluster = compacting(seed, 3);
     cluster.agree(3, true);
@@ -123,7 +124,7 @@ pub fn snapshot_all_crash(seed: u64) {
     cluster.finish();
 }
 
-/// Restart, one write, restart: the loaded snapshot is not lost.
+/// A snapshot that was loaded at startup must survive a further write and a second restart.
 pub fn snapshot_init(seed: u64) {
     let mut cluster = compacting(seed, 3);
     for _ in 0..30 {

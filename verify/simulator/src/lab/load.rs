@@ -40,7 +40,7 @@ pub(super) fn lead(cluster: &mut Cluster, id: NodeId) {
         if leader == id {
             return;
         }
-        // The leader may refuse it, so the loop tries again.
+        // If the leader refuses the transfer, the loop retries it.
         let _ = cluster.sim.transfer(leader, id);
     }
     panic!("{id} never leads");

@@ -21,6 +21,6 @@ pub(super) fn print_log() {
     let lines = lines
         .with_writer(TestWriter::with_stderr)
         .with_filter(filter);
-    // An error means that an earlier test of this process did it.
+    // This fails only if an earlier test in this process has already installed the subscriber.
     let _ = tracing_subscriber::registry().with(lines).try_init();
 }

@@ -10,8 +10,8 @@ use super::load::{busy, conclude};
 pub use super::retired::mixed_faults::*;
 use crate::LinkFaults;
 
-/// Clusters of 1 to 8 nodes. They continue without a minority, stop without a majority, and
-/// continue when all nodes are back.
+/// Tests clusters of 1 to 8 nodes. Each keeps committing while a minority is down, has no leader
+/// once the quorum is lost, and recovers when all nodes are back.
 pub fn every_size(seed: u64) {
     for nodes in 1..=8 {
         let mut cluster = Cluster::new(seed, nodes);
@@ -63,8 +63,8 @@ pub fn split_votes(seed: u64) {
     cluster.finish();
 }
 
-/// A session in use outlives every leader: the log time continues from the last leader's value,
-/// whatever the new leader's clock shows.
+/// An active client session must not expire when the leader changes. Expiry uses the timestamps in
+/// the log, which continue from the previous leader's, whatever the new leader's clock shows.
 pub fn sessions_outlive_leaders(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     for _ in 0..4 {

@@ -10,13 +10,14 @@ use super::cluster::{BUDGET, Cluster};
 use super::load::conclude;
 use crate::{LinkFaults, NarrowLink, Plan, Sim};
 
-/// In bytes per second.
+/// The bandwidth of a link in bytes per second, which equals 1 Mbit/s.
 const RATE: u64 = 125_000;
 
 /// The length of a value, in bytes.
 const VALUE: usize = 1800;
 
-/// A cluster whose messages in flight take a little less than an election timeout at that rate.
+/// Creates a cluster in which a full window of in-flight messages takes a little less than an
+/// election timeout to transmit at `RATE`.
 fn cluster(seed: u64) -> Cluster {
     Cluster::with(seed, 3, |settings| {
         (settings.max_payload, settings.max_in_flight) = (2000, 12);
@@ -25,7 +26,8 @@ fn cluster(seed: u64) -> Cluster {
     })
 }
 
-/// Makes all links narrow, with a random round trip of up to 200 ms.
+/// Limits all links to `RATE`, with a random round-trip time of up to 200 ms. `queue` is the
+/// maximum queueing delay.
 fn narrow(cluster: &mut Cluster, queue: Duration) {
     let delay = Duration::from_millis(cluster.sim.random().u64(1..=100));
     let action = format!("all links carry 1 Mbit/s, with a delay of {delay:?}");
@@ -41,7 +43,8 @@ fn narrow(cluster: &mut Cluster, queue: Duration) {
     }
 }
 
-/// A client that writes this many values under different keys, or goes on with a few keys.
+/// A client that writes `values` values, each under its own key. With `None`, it keeps overwriting
+/// four keys indefinitely.
 fn writer(name: u64, values: Option<u64>) -> Plan {
     let mut plan = Plan::new(move |_, number| {
         let key = format!("key {} of {name}", number % values.unwrap_or(4));
@@ -52,7 +55,8 @@ fn writer(name: u64, values: Option<u64>) -> Plan {
     plan
 }
 
-/// Lets a follower miss 100 values and the snapshot of them. Returns the leader and the follower.
+/// Crashes a follower, writes 100 values and compacts the leader's log, so that the follower needs
+/// a snapshot. Returns the leader and the follower.
 fn leave_behind(cluster: &mut Cluster) -> (NodeId, NodeId) {
     let leader = cluster.check_one_leader();
     let behind = cluster.after(leader, 1);
@@ -61,7 +65,7 @@ fn leave_behind(cluster: &mut Cluster) -> (NodeId, NodeId) {
     let client = cluster.sim.add_client(writer(0, Some(100)));
     let is_done = |sim: &Sim| sim.operations(client) == 100;
     assert!(cluster.sim.run_until(20 * BUDGET, is_done));
-    // The log on disk reaches back to the snapshot before the latest.
+    // Take two snapshots, because the on-disk log keeps the entries since the previous snapshot.
     for _ in 0..2 {
         cluster.agree(2, true);
         cluster.sim.snapshot(leader);
@@ -70,8 +74,8 @@ fn leave_behind(cluster: &mut Cluster) -> (NodeId, NodeId) {
     (leader, behind)
 }
 
-/// The leader depends on a follower that needs its snapshot. It keeps its term, and sends the
-/// snapshot once.
+/// The leader's quorum depends on a follower that needs a snapshot over a slow link. The leader
+/// must stay in office, and must send the snapshot only once.
 pub fn a_snapshot_is_sent_once(seed: u64) {
     let mut cluster = cluster(seed);
     let (leader, behind) = leave_behind(&mut cluster);
@@ -96,7 +100,8 @@ pub fn a_snapshot_is_sent_once(seed: u64) {
     conclude(cluster);
 }
 
-/// The queues hold only a few messages, so the leader must send much again.
+/// The link queues hold only a few messages, so many snapshot chunks are dropped and must be
+/// retransmitted. The follower must still catch up.
 pub fn a_short_queue_loses_chunks(seed: u64) {
     let mut cluster = cluster(seed);
     let (_, behind) = leave_behind(&mut cluster);
@@ -111,8 +116,8 @@ pub fn a_short_queue_loses_chunks(seed: u64) {
     conclude(cluster);
 }
 
-/// Clients write as much as the links carry, and a follower catches up. Each client is served all
-/// the time, by one leader.
+/// Clients saturate the links while a follower catches up. Every client must keep making progress,
+/// and the leader must not change.
 pub fn clients_are_served(seed: u64) {
     let mut cluster = cluster(seed);
     let (leader, behind) = leave_behind(&mut cluster);

@@ -29,8 +29,8 @@ pub fn every_message_twice(seed: u64) {
     conclude(cluster);
 }
 
-/// Snapshots take many messages, which are lost, late, repeated and reordered, while newer
-/// snapshots replace them.
+/// Snapshots are sent in many chunks, which are lost, delayed, duplicated and reordered. Meanwhile
+/// the leader keeps taking newer snapshots. A lagging follower must still catch up.
 pub fn snapshots_in_many_pieces(seed: u64) {
     let mut cluster = Cluster::with(seed, 3, |settings| {
         settings.snapshot_every = 6000;
@@ -72,8 +72,8 @@ pub fn snapshots_in_many_pieces(seed: u64) {
     conclude(cluster);
 }
 
-/// Only replies to AppendEntries are lost. Nothing is committed, the leader gives up, and no caller
-/// gets a wrong result.
+/// Only the replies to AppendEntries are lost. Nothing is committed, the leader steps down, and no
+/// caller gets a wrong result.
 pub fn only_acks_are_lost(seed: u64) {
     let mut cluster = busy(seed, 3, 3);
     for _ in 0..4 {

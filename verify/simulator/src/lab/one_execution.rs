@@ -1,12 +1,12 @@
-//! Lets a simulated test use code that has a lock of its own, such as the real storage. In the
-//! build of `cargo verify`, a lock works only within an execution of loom.
+//! Lets a simulated test use code that has its own lock, such as the real storage. `cargo verify`
+//! builds with loom's locks, which work only inside a loom execution.
 
 #[cfg(not(biglock_loom))]
 pub(super) fn with_locks<T: Send + 'static>(test: fn(u64) -> T, seed: u64) -> T {
     test(seed)
 }
 
-/// Runs `test` once, as the only thread of an execution.
+/// Runs `test` once, as the only thread of a loom execution.
 #[cfg(biglock_loom)]
 pub(super) fn with_locks<T: Send + 'static>(test: fn(u64) -> T, seed: u64) -> T {
     use std::panic::{catch_unwind, resume_unwind};

@@ -1,7 +1,8 @@
 //! Keeps the names of removed test scenarios working. Each name now runs a randomised (swarm) test
 //! that covers the removed scenario's faults and properties.
 
-/// Declares the functions of each former module, and lists them under their prefix.
+/// Generates a function for each retired test `$name` that runs the swarm test `$now`. Also
+/// generates `RETIRED`, which lists the test as `$prefix::$name`.
 macro_rules! retired {
     ($($module:ident as $prefix:ident { $($now:ident: $($name:ident),+;)* })*) => {
         $(#[doc(hidden)]

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::cluster::{BUDGET, Cluster};
 use crate::{Outcome, Sim, Ticket};
 
-/// The counter of the labs: a key to which each increment appends a letter.
+/// The key that stands in for the MIT lab's counter. Each increment appends one byte to its value.
 const KEY: &str = "counter";
 
 fn increment() -> Bytes {
@@ -95,7 +95,8 @@ fn submit_many(cluster: &mut Cluster, leader: NodeId, many: usize) -> Vec<Ticket
     tickets
 }
 
-/// The leader is disconnected. The others continue, and it catches up.
+/// The leader is disconnected, and the other nodes continue. The old leader catches up when it
+/// returns.
 pub fn leader_failure(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     submit(&mut cluster);
@@ -165,7 +166,8 @@ pub fn shutdown(seed: u64) {
     cluster.finish();
 }
 
-/// All nodes are shut down with open calls. Afterwards the cluster accepts commands again.
+/// All nodes are shut down while calls are pending. After a restart, the cluster accepts commands
+/// again.
 pub fn restart_submit(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     for _ in 0..20 {

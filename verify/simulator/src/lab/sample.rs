@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::{ALL, Test, swarm};
 
-/// The number of seeds of the tests whose names begin like this. Other tests get one seed.
+/// The number of seeds to run, by prefix of the test name. Unlisted tests get one seed.
 const SEEDS: &[(&str, u64)] = &[
     ("swarm::any_faults", swarm::SEEDS),
     ("swarm::leases", swarm::SEEDS),
@@ -19,17 +19,17 @@ const SEEDS: &[(&str, u64)] = &[
     ("swarm::safety_holds_under_random_schedules", 10),
     ("holes::the_leaders_disk_stalls", 3),
     ("holes::snapshots_in_many_pieces", 3),
-    // The swarm tests check the same in less time.
+    // Skipped, because the swarm tests above cover the same behaviour in less time.
     ("swarm::goals_are_reached", 0),
     ("kv::", 0),
     ("lab_2c::", 0),
-    // A thousand clusters each, which `cargo test` runs.
+    // Skipped, because each simulates about a thousand clusters. `cargo test` runs them instead.
     ("giving_way::every_combination", 0),
     ("timeout_ranges::", 0),
 ];
 
 /// The tests of the default run, each with its fixed seeds. Most of the time goes to the swarm
-/// tests, in which each seed is another cluster.
+/// tests, in which each seed generates a different cluster configuration.
 pub fn default_sample() -> Vec<(&'static Test, RangeInclusive<u64>)> {
     let sample = ALL.iter().map(|test| {
         let listed = SEEDS.iter().find(|(start, _)| test.name.starts_with(start));

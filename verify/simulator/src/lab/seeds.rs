@@ -34,9 +34,11 @@ impl fmt::Display for Failed {
     }
 }
 
-/// Runs all `tests` with one seed after the other, `at_once` at a time, until `goes_on` returns
-/// false or a test fails. It prints on standard error the end of the first failed test and how to
-/// repeat it, and calls `ended` after each run that passed.
+/// Runs all `tests` with each seed in turn, on `at_once` threads. Stops early if `goes_on` returns
+/// false or a test fails.
+///
+/// Calls `ended` after each successful run. For the first failure, prints the test's last events
+/// and the command to reproduce it to standard error.
 ///
 /// # Errors
 /// The first failure.
@@ -51,17 +53,18 @@ pub fn run_seeds(
     ran.failures.into_iter().next().map_or(Ok(()), Err)
 }
 
-/// When [`run_until`] ends before its last seed.
+/// The condition on which [`run_until`] stops before its last seed.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
-    /// When a test fails.
+    /// Stop as soon as any test fails.
     FirstFailure,
-    /// When each test has failed with many seeds. The other tests continue meanwhile.
+    /// Stop once every test has failed with `MAX_FAILURES` seeds. A test that reaches this limit
+    /// earlier is skipped while the others continue.
     AllHaveFailed,
 }
 
-/// A test that has failed with this many seeds gets no further one.
+/// Once a test has failed with this many seeds, its remaining seeds are skipped.
 #[doc(hidden)]
 pub const MAX_FAILURES: usize = 20;
 
@@ -76,12 +79,14 @@ pub struct Ran {
 }
 
 impl Ran {
-    /// Whether each run has passed, and a long run has covered each pair of features and faults.
+    /// Whether all runs passed. If there were enough swarm runs, they must also have covered every
+    /// pair of features and faults.
     pub fn passed(&self) -> bool {
         self.failures.is_empty() && !self.coverage.has_gap()
     }
 
-    /// A report on the pairs of features and faults, if a swarm test has passed.
+    /// A report on which pairs of features and faults were covered. `None` if no swarm run recorded
+    /// any coverage.
     pub fn pairs(&self) -> Option<String> {
         (!self.coverage.is_empty()).then(|| self.coverage.to_string())
     }
@@ -98,8 +103,8 @@ impl Ran {
     }
 }
 
-/// As [`run_seeds`], with a choice of the end. The first failure of each test prints its diagram,
-/// and each further one a line.
+/// Like [`run_seeds`], but `until` decides when failures stop the run. A test's first failure is
+/// printed with a diagram of its last events, and later failures as a single line each.
 #[doc(hidden)]
 pub fn run_until(
     tests: &[&Test],
@@ -131,7 +136,8 @@ pub fn run_until(
                 ended();
                 continue;
             };
-            // It may be the failure of another test, which this one has run.
+            // Use the failure's own name and seed, because it may come from a test nested in
+            // `test`.
             let (name, seed, mut ran) = (failure.name, failure.seed, lock());
             let known = ran.seeds_of(&Test { name, ..*test });
             match until {

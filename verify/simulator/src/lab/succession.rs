@@ -25,7 +25,7 @@ struct Led {
 }
 
 impl Led {
-    /// Three or five nodes, as the seed decides.
+    /// Starts three or five nodes, depending on the seed, and waits for a stable leader.
     fn new(seed: u64, process_checks: bool, lease: Option<Duration>) -> Led {
         let disks = DiskFaults {
             latency: MILLI / 10..MILLI / 2,
@@ -86,12 +86,15 @@ impl Led {
         }
     }
 
-    /// Checks that the survivors elect a leader that commits entries, and that it stays.
+    /// Crashes the leader, and checks that the other nodes elect a stable leader that commits
+    /// entries.
     fn expect_lasting_successor(mut self) {
         self.cluster.sim.crash(self.leader);
         let sim = &mut self.cluster.sim;
         let committed = sim.last_committed();
-        // A rival may still write a later term when the first entry is committed.
+        // One commit does not prove that the election is over, because a rival may still be
+        // persisting a later term. So wait until every running node has committed in the leader's
+        // term.
         let all_commit = |sim: &Sim| {
             let term = sim.leader().map(|leader| sim.term(leader));
             let mut running = sim.ids().filter_map(|id| sim.raft(id));
@@ -111,14 +114,16 @@ impl Led {
     }
 }
 
-/// The leader falls silent under load, at any moment.
+/// The leader crashes under load at a random moment, with the failure detector disabled. A
+/// successor must be elected just after the minimum election timeout.
 pub fn a_silent_leader_is_replaced_at_the_shortest_timeout(seed: u64) {
     let mut led = Led::new(seed, false, None).with_client();
     led.cluster.sim.crash(led.leader);
     led.expect_successor(SHORTEST_TIMEOUT + ELECTION);
 }
 
-/// The first successor lacks the last entry, so it cannot win.
+/// The follower that is first in line to campaign lacks the last entry, so it cannot win. Another
+/// follower must win without a split vote.
 pub fn a_successor_that_is_behind_passes_its_turn(seed: u64) {
     let mut led = Led::new(seed, false, None);
     let first = led.cluster.after(led.leader, 1);
@@ -127,12 +132,14 @@ pub fn a_successor_that_is_behind_passes_its_turn(seed: u64) {
     led.cluster.start(led.leader, &command).expect("it leads");
     led.cluster.sleep(MILLI);
     led.cluster.sim.crash(led.leader);
-    // The voters' contact with the leader is up to a heartbeat younger than that of the first.
+    // Allow an extra heartbeat interval, because the other voters may have heard from the leader
+    // that much later than `first` did.
     let successor = led.expect_successor(SHORTEST_TIMEOUT + HEARTBEAT + ELECTION);
     assert_ne!(successor, first);
 }
 
-/// The leader's process ends, and a client turns to one of the followers.
+/// The leader's process exits, and a client reports this to a follower. Whichever follower it
+/// picks, the election must start without waiting for a timeout.
 pub fn any_follower_of_an_ended_leader_starts_the_election(seed: u64) {
     let mut led = Led::new(seed, true, None).with_client();
     led.cluster.sim.crash(led.leader);
@@ -142,7 +149,8 @@ pub fn any_follower_of_an_ended_leader_starts_the_election(seed: u64) {
     led.expect_successor(2 * ELECTION);
 }
 
-/// All followers know that the leader has ended, and their promises end at the same time.
+/// All followers detect that the leader has exited, and their lease promises (not to vote) expire
+/// at the same time. The vote must still not split.
 pub fn leases_cause_no_split_vote(seed: u64) {
     let mut led = Led::new(seed, true, Some(SHORTEST_TIMEOUT * 9 / 10));
     led.cluster.sim.crash(led.leader);
@@ -158,7 +166,8 @@ pub fn a_removed_leader_hands_over(seed: u64) {
     led.await_successor(2 * ELECTION);
 }
 
-/// The candidate and the voters write at the same time.
+/// An election takes the time of only one fsync, because the candidate and the voters persist their
+/// votes in parallel.
 pub fn an_election_takes_one_sync(seed: u64) {
     let mut led = Led::new(seed, false, None);
     led.set_sync_time(50 * MILLI);

@@ -12,13 +12,14 @@ use crate::{DiskFaults, Sim};
 
 const MILLI: Duration = Duration::from_millis(1);
 
-/// The shortest and the longest timeout, in milliseconds. The last are the defaults.
+/// The minimum and maximum election timeouts to test, in milliseconds. The last pair is the
+/// default.
 const RANGES: [(u32, u32); 5] = [(300, 300), (500, 505), (250, 300), (150, 200), (150, 300)];
 
-/// In milliseconds. The last is longer than most of the timeouts.
+/// The round-trip times to test, in milliseconds. The last exceeds most of the election timeouts.
 const ROUND_TRIPS: [u32; 4] = [1, 20, 100, 400];
 
-/// The number of clusters in each cell.
+/// The number of clusters that are simulated for each test case.
 const RUNS: u32 = 4;
 
 #[derive(Clone, Copy, Debug)]
@@ -27,16 +28,18 @@ struct Cell {
     round_trip: u32,
     nodes: u64,
     pre_vote: bool,
-    /// Whether a leader falls silent. Otherwise all nodes start at the same moment.
+    /// If true, the election follows a leader's crash. Otherwise all nodes start at the same
+    /// moment.
     is_failover: bool,
 }
 
-/// Runs every cell of the table, and lists those whose mean time without a leader is too long.
+/// Runs every case in the test matrix, and reports those whose mean time without a leader is too
+/// long.
 pub fn every_range_elects_a_leader(seed: u64) {
     check(&cells_with_seeds(seed));
 }
 
-/// Runs a sample of the table. Each cell has the same seeds as in the whole table.
+/// Runs a sample of the test matrix. Each case gets the same seeds as in a full run.
 pub(super) fn check_sample(seed: u64) {
     let cells = sweep::sample(cells_with_seeds(seed), 12, |(it, _)| {
         [
@@ -92,16 +95,19 @@ impl Cell {
         self.range.0 * MILLI
     }
 
-    /// The bound of the mean. Long round trips split votes in any range.
+    /// The limit on the mean time without a leader. It grows with the round-trip time, because slow
+    /// links cause split votes with any timeout range.
     fn limit(&self) -> Duration {
         6 * self.shortest() + 40 * self.round_trip * MILLI
     }
 
-    /// The time until a new leader has committed an entry. It gives up when the cell is wrong.
+    /// Measures the time until a new leader commits an entry. Gives up after `RUNS × limit`,
+    /// because this run alone then puts the mean over the limit.
     fn time_without_leader(&self, seed: u64) -> Duration {
         let mut sim = self.machines(seed);
         if self.is_failover {
-            // With this lead on a fast network, the first node wins in any range.
+            // Give node 1 a head start while the network is still fast, so that it wins the first
+            // election with any timeout range.
             sim.start(NodeId(1));
             sim.run_for(self.shortest() / 2);
             sim.start_all();
@@ -111,7 +117,8 @@ impl Cell {
         let delay = self.round_trip * MILLI / 2;
         sim.network().weather.delay = delay..delay;
         if self.is_failover {
-            // The last heartbeat reaches all followers at the same moment.
+            // Run for one heartbeat interval with the fixed delay, so that the leader's last
+            // heartbeat reaches all followers at the same moment.
             sim.run_for(self.shortest() / 5);
             sim.crash(sim.leader().expect("the first leader stays"));
         } else {

@@ -45,7 +45,8 @@ pub(super) enum Load {
 pub(super) enum Return {
     Never,
     ByTransfers,
-    /// Those of the other nodes are ten times as long.
+    /// The faulty node campaigns first, because the others' election timeouts are ten times as
+    /// long.
     ByItsTimeouts,
 }
 
@@ -123,16 +124,18 @@ impl Cell {
         self.has_sound_disks() || is_harmless || self.place == Place::Follower
     }
 
-    /// Whether each leader sees what it would see if only its own volume hung.
+    /// Whether the symptoms look like a hung local volume: the log works, but the snapshot files
+    /// and the state machine stall. A leader then steps down, since it cannot tell if the other
+    /// nodes have the same fault.
     pub(super) fn looks_like_one_hung_volume(self) -> bool {
         self.log == Part::Works && self.files != Part::Works && self.state == Part::Hangs
     }
 
-    /// The number of timeouts within which a write must be answered.
+    /// The deadline for answering a write, in election timeouts.
     pub(super) fn patience(self) -> u32 {
         match self.returns {
             Return::Never | Return::ByTransfers => SOON,
-            // The election of another node takes ten times as long.
+            // The other nodes' election timeouts are ten times as long, so failover is slower.
             Return::ByItsTimeouts => 4 * SOON,
         }
     }
