@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "BIGLOCK_FULL_TESTS must be 1 (full depth) or 0 (a sample)")]
-    fn another_value_is_an_error() {
+    fn an_invalid_value_of_the_environment_variable_panics() {
         parse("yes".as_ref());
     }
 }

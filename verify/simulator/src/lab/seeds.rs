@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_that_fails_is_told_and_no_other_is_run_after_it() {
+    fn the_first_failing_seed_is_reported_and_stops_the_run() {
         let last = AtomicU64::new(0);
         let count = || {
             last.fetch_add(1, Ordering::Relaxed);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_seed_there_is_is_run_and_none_after_it() {
+    fn a_seed_range_that_ends_at_u64_max_does_not_overflow() {
         let end = u64::MAX;
         run_seeds(&[&NOT_SEVEN], end - 1..=end, 1, || true, || ()).unwrap();
     }
