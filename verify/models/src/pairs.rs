@@ -71,7 +71,8 @@ const PAIRS: Model = Model {
     ..Model::about(Topic::Pairs, &["ends"])
 };
 
-/// The model for one part of the pairs of a state. `goals` are events that must arise from it.
+/// Defines the model that runs one group of pairs (`part`) from a starting state. `goals` are the
+/// model's reachability assertions, such as the names of events that must occur from that state.
 macro_rules! model {
     ($name:expr, $state:ident, $part:ident, $size:ident, $property:expr, $goals:expr) => {
         Model {
@@ -85,8 +86,9 @@ macro_rules! model {
     };
 }
 
-/// The three models that together have all pairs of a state, with the size of each. The goals
-/// after `+` need a call.
+/// Defines the three models that together cover all pairs from a starting state: the main calls,
+/// the remaining calls, and two events. The first list gives each model's `Size`. The goals after
+/// `+` can only be reached by a call, so the model with two events omits them.
 #[rustfmt::skip]
 macro_rules! state {
     ($name:literal, $state:ident, [$calls:ident, $forms:ident, $events:ident], $text:literal,
@@ -112,7 +114,8 @@ macro_rules! progress {
     };
 }
 
-/// The two models that race the wake-ups of different operations in a state.
+/// Defines the `-sleepers` and `-woken` models of a starting state. They race a call that has just
+/// woken up against a different operation.
 #[rustfmt::skip]
 macro_rules! wake_ups {
     ($name:literal, $state:ident, $size:ident, $text:literal, $goal:literal) => {[
@@ -192,7 +195,8 @@ const AFTER_WAITS: &[[Model; 2]] = &[
         "backup after a wait"),
 ];
 
-/// It has a goal for each form of each call that can sleep.
+/// The `pairs-wake-ups` model. It is built at run time, because its goals come from `CALLS`: every
+/// call that can sleep must be raced after a wake-up, in each form (blocking or async) that it has.
 static WAKE_UPS: LazyLock<Model> = LazyLock::new(|| {
     let goals = |call: &'static Call| {
         let forms = call.forms.iter().filter(|_| call.can_sleep);

@@ -12,10 +12,10 @@ use super::scene::{Effect, Scene};
 use super::states::State;
 use crate::world::{Cluster, HEARTBEAT, Member, Task};
 
-/// Longer than every timeout of a call, and than an election after it.
+/// How long a check waits, in simulated time. It covers any call's timeout plus an election.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// One side of the pair.
+/// One of the racing operations, and the task that runs it.
 pub(super) struct Side {
     pub(super) name: &'static str,
     pub(super) task: Arc<Task>,
@@ -23,7 +23,7 @@ pub(super) struct Side {
     pub(super) effect: Effect,
 }
 
-/// The cluster after a pair.
+/// The cluster after a race, and the context that the checks need.
 pub(super) struct Aftermath<'a> {
     cluster: Cluster,
     scene: &'a Scene,
@@ -31,7 +31,7 @@ pub(super) struct Aftermath<'a> {
     sides: &'a [Side],
     /// The time at the end of the race.
     began: Time,
-    /// The other nodes that the starting state has stopped.
+    /// The nodes that were already stopped in the starting state.
     stopped_before: Vec<u64>,
 }
 
@@ -63,7 +63,7 @@ pub(super) fn latest_term(cluster: &Cluster) -> u64 {
     terms.max().unwrap_or(0)
 }
 
-/// Checks all general properties.
+/// Checks the properties that must hold whichever operations have raced.
 pub(super) fn check(
     cluster: Cluster,
     (scene, state): (&Scene, &State),
@@ -96,8 +96,10 @@ pub(super) fn check(
 }
 
 impl Aftermath<'_> {
-    /// Runs the cluster until `done` holds. The clocks stop at each heartbeat and at each election
-    /// timeout of the node, so a caller's deadline is not rounded up.
+    /// Runs the cluster until `done` holds, or panics with `failure` after `TIMEOUT`.
+    ///
+    /// Time advances by at most one heartbeat interval per step, and also lands exactly on each
+    /// multiple of the node's election timeout. Callers can thus assert how long they waited.
     fn run_until(&mut self, failure: &str, mut done: impl FnMut(&mut Self) -> bool) {
         let timeout = self.scene.member.host.election_timeout().as_nanos();
         let deadline = self.scene.member.now() + TIMEOUT;
@@ -114,8 +116,11 @@ impl Aftermath<'_> {
         }
     }
 
-    /// Does all work that needs no time. While a read stalls, the node takes two further snapshots:
-    /// the storage keeps entries for a follower until the second one.
+    /// Runs the cluster until it is idle, without advancing time.
+    ///
+    /// If a disk read is stalled, the node takes two snapshots before the read resumes, so that the
+    /// data to be read is gone. One is not enough, because the storage keeps entries for lagging
+    /// followers until the second snapshot.
     fn work(&mut self) {
         loop {
             self.take_turns();
@@ -144,7 +149,8 @@ impl Aftermath<'_> {
         self.cluster.work_until(|_| false);
     }
 
-    /// Every call ends, unless it may wait for more than `limit`.
+    /// Asserts that the calls return, except for open-ended waits. While the disk is hung, this
+    /// applies only to calls with `ends <= limit`.
     fn calls_end(&mut self, limit: Ends) {
         let limit = if self.scene.member.host.is_hung() {
             limit
@@ -162,7 +168,7 @@ impl Aftermath<'_> {
         }
     }
 
-    /// Shows that a property was not true only because its case never arose.
+    /// Marks `goal` as reached if `has_arisen`. The goals show that no check passes vacuously.
     fn reached_if(&self, has_arisen: bool, goal: &'static str) {
         if has_arisen {
             self.scene.world.reached(goal);
@@ -174,8 +180,10 @@ impl Aftermath<'_> {
         !is_isolated && !member.host.is_hung() && !member.host.view().stopped
     }
 
-    /// If a majority of the voters writes and is connected, it commits while the faults last. A
-    /// change that is not forced leaves such a majority. Returns whether there is one.
+    /// If a majority of the voters is healthy, checks that it commits while the faults are still
+    /// active. Returns whether such a majority exists.
+    ///
+    /// Only a fault or a forced membership change may leave the cluster without a healthy majority.
     fn healthy_majority_commits(&mut self) -> bool {
         let members = &self.cluster.members;
         let healthy = members.iter().filter(|member| self.is_healthy(member));
@@ -210,7 +218,8 @@ impl Aftermath<'_> {
         });
     }
 
-    /// A node stops exactly for the faults that were injected. It restarts here.
+    /// Heals the network and the disk, and restarts stopped nodes. If the node under test has
+    /// stopped, asserts that the cause was a requested shutdown or an injected fault.
     fn end_faults(&mut self) {
         let Scene { world, member, .. } = self.scene;
         world.mend();
@@ -281,7 +290,8 @@ impl Aftermath<'_> {
         );
     }
 
-    /// The node reports no fault that has not happened, and keeps nothing of the calls.
+    /// Checks that the node reports only injected faults, and that finished calls have left no
+    /// state behind, such as a waiter or a pending leadership transfer.
     fn no_trouble_remains(&mut self) {
         let Member { node, host, .. } = self.cluster.member(self.scene.member.id);
         let status = node.status();
@@ -311,7 +321,7 @@ impl Aftermath<'_> {
         });
     }
 
-    /// A stop ends the waits without a timeout, and the threads that sleep.
+    /// Shuts the node down, and checks that this ends all remaining waits and sleeping threads.
     fn stop_ends_waits(&mut self) {
         self.scene.record().is_over = true;
         let waits = self.sides.iter().any(|side| !side.task.has_ended());
@@ -320,7 +330,8 @@ impl Aftermath<'_> {
         self.calls_end_with_the_node();
     }
 
-    /// No command that was refused or lost is committed, and exactly the reported changes are.
+    /// Checks the committed log against the callers' results. It must contain no command that was
+    /// reported as refused or lost, and the number of membership changes must match the results.
     fn log_agrees_with_results(&self, before: &Before) {
         let (record, mut changes) = (self.scene.record(), 0);
         for (index, entry) in self.scene.world.committed_from(before.last + 1) {
@@ -346,9 +357,11 @@ impl Aftermath<'_> {
         );
     }
 
-    /// The idle node is shut down, and starts again with its term, its vote and its log. With a
-    /// state on disk, it resumes on its bookmarks and takes a snapshot. Its disk compares that with
-    /// the sessions, the registry and the state that the committed entries give.
+    /// Restarts the idle node, and checks that it keeps its term, vote and log.
+    ///
+    /// An on-disk state machine must also resume at its persisted applied index (bookmark). The
+    /// node then takes a snapshot, which makes the fake disk compare the resumed sessions, registry
+    /// and state with a replay of the committed entries.
     fn node_restarts(&mut self) {
         let id = self.scene.member.id;
         let _checked_before = self.cluster.member(id).node.shutdown();

@@ -9,14 +9,15 @@ use super::scene::Scene;
 use crate::history::View;
 use crate::world::{Moment, TIMEOUT};
 
-/// The result of a call whose promise was checked. An error has its text.
+/// Whether a call succeeded, or else its error message. The call has already checked its own
+/// result.
 pub(super) type Outcome = Result<(), String>;
 
-/// The caller on one side of a pair.
+/// The context in which one of the two racing operations makes an API call.
 #[derive(Clone)]
 pub(super) struct Caller {
     pub(super) scene: Arc<Scene>,
-    /// Whether it is the second of the pair.
+    /// Whether this is the second operation of the pair.
     pub(super) is_second: bool,
     /// Whether it uses the blocking form of the call.
     pub(super) blocks: bool,
@@ -24,7 +25,8 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// The call begins with the next critical section of the current thread.
+    /// Creates a caller. Its call counts as begun when the current thread next takes the node's
+    /// lock.
     pub(super) fn new(scene: &Arc<Scene>, is_second: bool, blocks: bool) -> Caller {
         Caller {
             scene: scene.clone(),
@@ -42,12 +44,12 @@ impl Caller {
         NodeId(self.scene.member.id)
     }
 
-    /// The node now.
+    /// The node's current state.
     pub(super) fn view(&self) -> View {
         self.scene.member.host.view()
     }
 
-    /// The latest moment at which the call can have begun.
+    /// The state and time when the call first took the node's lock.
     pub(super) fn begin(&self) -> Moment {
         *self.begin.get().expect("every call takes the lock")
     }
@@ -56,12 +58,12 @@ impl Caller {
         self.scene.member.now().since(self.begin().now)
     }
 
-    /// A text that only this side of the pair uses.
+    /// Picks this caller's element of `texts`, so that the two racing calls use different values.
     pub(super) fn own(&self, texts: [&'static str; 2]) -> &'static str {
         texts[usize::from(self.is_second)]
     }
 
-    /// The node has applied all that was committed before the call.
+    /// Asserts that the node has applied every entry that was committed before the call began.
     pub(super) fn assert_current(&self) {
         let (applied, committed) = (self.view().applied, self.begin().committed);
         assert!(
@@ -70,7 +72,7 @@ impl Caller {
         );
     }
 
-    /// This is the entry at `index`, and the node has applied it.
+    /// Asserts that `payload` is committed at `index`, and that the node has applied it.
     pub(super) fn assert_applied(&self, index: u64, payload: &Payload) {
         let committed = self.scene.world.committed_from(index);
         assert!(
@@ -85,7 +87,8 @@ impl Caller {
         );
     }
 
-    /// The node has stopped for this reason, which an operation has caused.
+    /// Checks a `Stopped` error: the node must have stopped, and the model must have caused that
+    /// kind of stop. Returns the error message.
     pub(super) fn stopped(&self, why: &Stopped) -> String {
         let mut record = self.scene.record();
         record.stop_reasons.push(why.to_string());
@@ -105,7 +108,7 @@ impl Caller {
         why.to_string()
     }
 
-    /// A refusal names the leader that the node knows.
+    /// Checks a `NotLeader` error: it must name the leader that the node knew when the call began.
     pub(super) fn not_leader(&self, leader: Option<NodeId>) {
         assert!(
             leader == self.begin().view.leader && leader != Some(self.id()),
@@ -133,7 +136,8 @@ impl Caller {
             }
             Undecided::Stopped(why) => return self.stopped(why),
             _ => {
-                // A snapshot of a later leader may have replaced the entry.
+                // After a term change, the result may be unknown before the timeout, because the
+                // new leader's snapshot may have replaced the entry.
                 let is_replaced = self.view().hard_state.term > self.begin().view.hard_state.term;
                 assert!(
                     is_replaced || self.waited() > TIMEOUT,
@@ -157,7 +161,7 @@ impl Caller {
         why.to_string()
     }
 
-    /// Whether the committed members lack the node.
+    /// Whether the node is missing from the committed configuration.
     pub(super) fn is_removed(&self) -> bool {
         !self.scene.world.committed_members().contains(self.id())
     }

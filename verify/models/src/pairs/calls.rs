@@ -14,21 +14,24 @@ type Make = for<'a> fn(&'a Caller) -> Pin<Box<dyn Future<Output = Outcome> + Sen
 /// A public call with one set of arguments.
 pub(super) struct Call {
     pub(super) name: &'static str,
-    /// The methods of `Node` that its forms call.
+    /// The `Node` methods that this call exercises, both blocking and async.
     pub(super) methods: &'static [&'static str],
-    /// Makes the call, and checks its promise.
+    /// Makes the call, and checks that its result is as documented.
     pub(super) make: Make,
-    /// Its forms, as the values of [`Caller::blocks`]. The first is the cheaper one.
+    /// The forms of the call, as values of [`Caller::blocks`]: `false` is async and `true` is
+    /// blocking. The form that is cheaper to search comes first.
     pub(super) forms: &'static [bool],
     pub(super) needs_leader: bool,
     pub(super) effect: Effect,
     pub(super) ends: Ends,
     pub(super) can_sleep: bool,
-    /// The goals that its async and its blocking form were raced after a wait.
+    /// The names of the goals (reachability assertions) that mean "this call was raced just after
+    /// it woke up". The first is for the async form, the second for the blocking form.
     pub(super) after_wait: [&'static str; 2],
-    /// Whether it continues with another critical section after a wait.
+    /// Whether this is a multi-step call: one that takes the node's lock again after its wait.
     pub(super) has_steps: bool,
-    /// `None` for a basic call, which every starting state pairs with all others.
+    /// If `None`, this is a *basic* call, which is raced against the other operations in every
+    /// starting state. Otherwise, the default run does so only in the states that list this topic.
     pub(super) topic: Option<Topic>,
 }
 
@@ -60,8 +63,9 @@ impl Call {
     }
 }
 
-/// A group of operations that share most of their code with a basic one. The idle threads of a
-/// leader are variants, too.
+/// Groups the calls that share most of their code with another call, as `propose_all` does with
+/// `propose`. To save time, the default run races a group against all other operations only in the
+/// starting states that list its topic. On a leader, the "idle thread" events count as `Variants`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Topic {
     Sessions,
@@ -71,19 +75,20 @@ pub(super) enum Topic {
 const SESSIONS: Option<Topic> = Some(Topic::Sessions);
 const VARIANT: Option<Topic> = Some(Topic::Variants);
 
-/// When a call must end.
+/// The conditions under which a call is required to return.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Ends {
-    /// Whatever has failed.
+    /// The call must return despite any fault.
     Always,
-    /// If the disk of its node writes. It reports durable data, and has no error for a hung disk.
+    /// The call must return unless the node's disk is hung. It waits for data to become durable,
+    /// and has no timeout.
     WithDisk,
-    /// At its goal, which may never come. It changes nothing.
+    /// The call only observes the node, and may wait forever for a condition that never holds.
     AtGoal,
 }
 
-/// A row for the function `module::name`, which has these methods and differs from `base` in these
-/// fields.
+/// Builds the `Call` that runs the function `module::name` and covers the given `Node` methods.
+/// Fields that are not listed are copied from `base`.
 macro_rules! row {
     ($module:ident::$name:ident, $methods:expr, $base:expr $(, $field:ident: $value:expr)*) => {
         Call {
@@ -100,7 +105,7 @@ macro_rules! row {
     };
 }
 
-/// A call that works on any node.
+/// The default fields for a call that works on any node, whether or not it leads.
 const ANY: Call = Call {
     name: "",
     methods: &[],

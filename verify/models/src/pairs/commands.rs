@@ -12,7 +12,7 @@ use super::caller::{Caller, Outcome};
 use super::scene::EARLIER;
 use crate::places;
 
-/// The state machine replies with the command.
+/// Waits for the proposal's reply and checks it. The fake state machine echoes each command.
 async fn reply_to(caller: &Caller, command: &'static str, proposal: Proposal) -> Outcome {
     let (index, bytes) = (proposal.index(), Bytes::from(command));
     let reply = if caller.blocks {
@@ -62,7 +62,8 @@ pub(super) async fn propose_then(caller: &Caller) -> Outcome {
     Ok(())
 }
 
-/// The third command is too long, so the fourth is not proposed.
+/// Proposes a batch of four commands. The third is too large, so only the first two may be
+/// accepted.
 pub(super) async fn propose_all(caller: &Caller) -> Outcome {
     let accepted = [
         caller.own(["first batch", "second batch"]),
@@ -85,7 +86,8 @@ pub(super) async fn propose_all(caller: &Caller) -> Outcome {
     outcome
 }
 
-/// As its own reply, it has the tag of a reply and then this number.
+/// A typed command whose encoding is also a valid reply, because the fake state machine echoes each
+/// command. The first byte is decoded as the reply's tag, and the second as its value.
 #[derive(Serialize, Deserialize)]
 struct Echo(u8, u8);
 
@@ -117,7 +119,7 @@ pub(super) async fn propose_typed(caller: &Caller) -> Outcome {
     Ok(())
 }
 
-/// Returns the index of the request and its reply.
+/// Proposes a session request and waits for it. Returns its log index and its reply.
 async fn call(caller: &Caller, request: SessionRequest) -> Result<(u64, SessionReply), String> {
     let call = caller.node().call(request.clone());
     let call = call.map_err(|why| caller.not_proposed(None, &why))?;
@@ -152,7 +154,8 @@ pub(super) async fn open_session(caller: &Caller) -> Outcome {
     Ok(())
 }
 
-/// Both sides of a pair send the same request.
+/// Runs a new command in the session. If both racing operations make this call, they use the same
+/// sequence number, so the command must still run only once.
 pub(super) async fn call_in_session(caller: &Caller) -> Outcome {
     run_once(caller, 2, "once").await
 }

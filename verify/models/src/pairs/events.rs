@@ -10,7 +10,7 @@ use biglock::{Message, NodeId, Outside, Stopped};
 use super::scene::{Effect, Scene};
 use crate::world::{Cluster, Failure, HEARTBEAT};
 
-/// Something that happens to the node of the pair.
+/// Something other than an API call that happens to the node under test.
 pub(super) struct Event {
     pub(super) name: &'static str,
     pub(super) effect: Effect,
@@ -20,22 +20,23 @@ pub(super) struct Event {
 
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
-    /// The next message with the name of the event arrives.
+    /// The node receives the next message whose type is the event's name, such as `PreVote`.
     Message,
-    /// The transport reports that the process of the leader has ended.
+    /// The transport's failure detector reports that the leader's process has exited.
     Report,
-    /// This thread takes a turn, for which it has work.
+    /// The named node thread has work, and runs one iteration of its loop.
     Turn(&'static str),
-    /// This thread has no work. It sleeps, and takes a turn when it gets some.
+    /// The named node thread is idle. It sleeps until it gets work, and then runs one iteration.
     Sleep(&'static str),
-    /// It needs no preparation.
+    /// The model runs this function, for example to inject a fault. This is possible in any state.
     Act(fn(&Scene)),
 }
 
-/// What the cluster does so that an event can happen.
+/// The setup action that makes an event possible. For example, proposing a command leads to an
+/// AppendEntries message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cause {
-    /// The starting state alone, within a heartbeat interval.
+    /// No action: if the event can occur in this starting state, it does so within one heartbeat.
     State,
     Command,
     OwnRead,
@@ -45,7 +46,8 @@ enum Cause {
     LeaderSuspected,
     TransferToNode,
     TransferToOther,
-    /// The messages of the leader are lost until the election timeout of their receiver.
+    /// The leader's messages to the node under test are dropped until that node's election timeout
+    /// expires. `OtherMissesLeader` does the same to another voter.
     NodeMissesLeader,
     OtherMissesLeader,
 }
@@ -138,13 +140,15 @@ pub(super) const EVENTS: &[Event] = &[
     }),
 ];
 
-/// Moves the clock of the node. The others follow when the cluster continues.
+/// Advances only the clock of the node under test. The other nodes' clocks catch up when the
+/// cluster next runs.
 fn tick(scene: &Scene, by: Duration) {
     scene.record().has_timer = true;
     scene.member.tick(by);
 }
 
-/// Takes the lock of the node, so that loom tries the next step at every moment of that node.
+/// Briefly takes the node's lock before a fault is injected. Loom reorders threads only at locks,
+/// so this makes it try the fault between any two critical sections of the other operation.
 fn order(scene: &Scene) {
     let (monitor, outside) = (
         scene.member.node.internals().monitor(),
@@ -174,7 +178,7 @@ impl Ready {
 }
 
 impl Event {
-    /// The name of its thread.
+    /// The name of the thread on which the event runs.
     pub(super) fn thread(&self) -> &'static str {
         match self.kind {
             Kind::Message => "receiver",
@@ -184,7 +188,7 @@ impl Event {
         }
     }
 
-    /// Whether messages are lost before it can happen.
+    /// Whether preparing this event drops messages.
     pub(super) fn needs_losses(&self) -> bool {
         matches!(
             self.cause,
@@ -192,8 +196,8 @@ impl Event {
         )
     }
 
-    /// Runs the cluster until the event can happen, and keeps the cluster from making it happen.
-    /// `None` if it does not arise from this state.
+    /// Runs the cluster until the event is about to happen, and holds the event back for the race.
+    /// Returns `None` if the event cannot occur from this state.
     pub(super) fn prepare(&self, cluster: &mut Cluster, scene: &Scene) -> Option<Ready> {
         let (member, id) = (&scene.member, scene.member.id);
         match self.kind {
@@ -228,7 +232,7 @@ impl Event {
         let was_cut = link.map(|(from, to)| cluster.world.set_cut(from, to, true));
         cluster.refresh();
         let heartbeats = match self.cause {
-            // The longest election timeout is that of node 3.
+            // Six heartbeat intervals cover the longest election timeout, which is node 3's.
             _ if link.is_some() => 6,
             Cause::LeaderSuspected => 2,
             _ => 1,
@@ -247,7 +251,8 @@ impl Event {
 }
 
 impl Cause {
-    /// Begins it for node `id`. Returns the link that must lose its messages.
+    /// Performs this setup action, where `id` is the node under test. If the action needs message
+    /// loss, returns the link `(from, to)` that the caller must cut.
     fn begin(self, cluster: &mut Cluster, id: u64) -> Option<(u64, u64)> {
         if self == Cause::LeaderSuspected {
             let node = cluster.member(id).node.internals();

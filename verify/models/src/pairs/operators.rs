@@ -7,7 +7,8 @@ use biglock::{
 
 use super::caller::{Caller, Outcome};
 
-/// Checks the result of a change. `has` recognises the members after it.
+/// Checks the result of a membership change. `has` tests whether a configuration includes the
+/// change.
 fn changed(
     caller: &Caller,
     result: Result<(), ChangeError>,
@@ -37,7 +38,8 @@ fn changed(
     result.map_err(|why| why.to_string())
 }
 
-/// A leader waits for the replies of the voters for exactly its longest election timeout.
+/// Checks how long the leader waited before it refused a membership change. For example, it must
+/// wait exactly its maximum election timeout before it reports that too few voters have replied.
 fn check_refusal(caller: &Caller, why: &ChangeRefused) {
     let (waited, timeout) = (caller.waited(), caller.scene.member.host.election_timeout());
     match why {
@@ -70,7 +72,7 @@ async fn change(caller: &Caller, change: Change, force: bool) -> Outcome {
     })
 }
 
-/// The new node never starts.
+/// Adds node 9 as a learner. That node does not exist, so it never replies.
 pub(super) async fn add_learner(caller: &Caller) -> Outcome {
     let (id, address) = (NodeId(9), String::new());
     change(caller, Change::AddLearner { id, address }, false).await
@@ -157,7 +159,8 @@ pub(super) async fn force_transfer(caller: &Caller) -> Outcome {
     transfer_to(caller, caller.scene.far, true).await
 }
 
-/// With a manual clock, `Node::shutdown` leaves the hand-over to its caller.
+/// Transfers leadership and then shuts the node down. In production, `Node::shutdown` does both,
+/// but it skips the transfer when the node has a manual clock, as in the models.
 pub(super) async fn shutdown(caller: &Caller) -> Outcome {
     let (node, outside) = (caller.node(), &mut Outside::caller());
     let is_handed_over = node.internals().hand_over_leadership(outside);
@@ -177,7 +180,8 @@ pub(super) async fn shutdown(caller: &Caller) -> Outcome {
         caller.stopped(&why);
     }
     assert!(caller.view().stopped, "a node runs after its shutdown");
-    // A leader has a successor only when a voter has confirmed an entry of its term.
+    // A new leader may fail to hand over, because it can pick a successor only after a voter has
+    // acknowledged an entry of the current term.
     let committed = caller
         .scene
         .world

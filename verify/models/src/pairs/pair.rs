@@ -14,39 +14,42 @@ use super::wake_ups;
 use crate::places;
 use crate::world::{Cluster, Task, World, block_on};
 
-/// The events that every form of every call meets in the default run.
+/// The events that the default run races against every call, in both its blocking and async form.
 const ENDINGS: [&str; 2] = ["stop", "partition"];
 
-/// A part of the pairs of one starting state.
+/// Selects which pairs of operations a model runs from its starting state.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
-    /// Each call that suits the state beside each operation, in its cheaper form. Every other form
-    /// and call beside itself, a stop and a partition.
+    /// Races each main call (see `Operation::is_usual`) against the main calls and events. Every
+    /// other call is raced only against itself, a stop and a partition.
     Calls,
-    /// All other pairs with a call.
+    /// The remaining pairs that include a call.
     OtherCalls,
     /// Two events.
     Events,
-    /// A client's call, a timer or a fault at every moment of the work that an operation causes in
-    /// the cluster.
+    /// The first operation runs, followed by all the work that it triggers in the cluster. A
+    /// client's call, a timer or a fault begins at every possible point of that work.
     Progress,
-    /// The same for an operator's command.
+    /// Like `Progress`, but the second operation is an operator's call, such as a membership
+    /// change.
     Commands,
-    /// A turn or a call that uses the disk, beside such a call or a stop. Their reads of the log
-    /// and of snapshots stall until later snapshots have replaced the files.
+    /// Races a node thread or call that uses the disk against a call that uses the disk, or against
+    /// a stop. Reads of the log and of snapshots stall until newer snapshots have replaced the
+    /// files.
     StalledReads,
-    /// The wake-ups of two sleeping callers of the same call, in each form. And the events of
-    /// `Woken` beside the basic calls, in their blocking form.
+    /// Two callers sleep in the same call, and race when they wake up. Also includes the part of
+    /// `Woken` in which an event races with a blocking call that has no `Topic`.
     WakeUps,
-    /// The wake-ups of two different calls, of which one has steps after its wait.
+    /// Two different calls sleep, and race when they wake up. At least one is a multi-step call,
+    /// which takes the lock again after its wait.
     Sleepers,
-    /// A call with such steps wakes, and a message, a timer, a fault or a call begins beside it.
+    /// A multi-step call wakes up, and races with a message, timer, fault or call that begins then.
     Woken,
 }
 
 #[derive(Clone, Copy)]
 enum Operation {
-    /// With whether it blocks.
+    /// The flag is true for the call's blocking form, and false for its async form.
     Call(&'static Call, bool),
     Event(&'static Event),
 }
@@ -79,7 +82,9 @@ impl Operation {
         }
     }
 
-    /// Whether it suits the state, and is the cheaper form if it is a call.
+    /// Whether this is one of the state's main operations, which `Part::Calls` races against each
+    /// other. A call qualifies only in its cheaper form, and only if it fits the state's topics and
+    /// the node's role.
     fn is_usual(self, state: &State) -> bool {
         match self {
             Operation::Call(call, blocks) => {
@@ -93,7 +98,8 @@ impl Operation {
         }
     }
 
-    /// Whether it causes work and never sleeps. The arrival of a new node causes too much.
+    /// Whether the operation triggers work in the cluster without blocking its own thread. A
+    /// joining node's `Introduction` is excluded, because it triggers too much work to search.
     fn begins_work(self) -> bool {
         match self {
             Operation::Call(call, blocks) => !blocks && call.ends != Ends::AtGoal,
@@ -148,14 +154,16 @@ impl Operation {
 }
 
 impl Part {
-    /// The first operations. An event comes first, because it may not arise.
+    /// The candidates for the first operation of a pair. An event is chosen before a call, so that
+    /// an event that cannot occur in this state is discarded once, and not once per call.
     fn firsts(self, state: &State) -> Vec<Operation> {
         let all = Operation::events().chain(Operation::calls());
         match self {
             Part::Calls | Part::OtherCalls => all.collect(),
             Part::Events => Operation::events().collect(),
             Part::StalledReads => all.filter(|op| op.uses_disk()).collect(),
-            // The main thread takes the turns in these three.
+            // In the three wake-up searches, the model's main thread does the work of all node
+            // threads, so their loop iterations (turns) are not offered as racing operations.
             Part::WakeUps => {
                 let suits = |op: &Operation| op.is_event() || op.can_sleep(state);
                 all.filter(|op| suits(op) && !op.is_turn()).collect()
@@ -168,8 +176,8 @@ impl Part {
         }
     }
 
-    /// The partners of one of them, so that each pair occurs once. Two events that need a
-    /// preparation occur in both orders of their preparations.
+    /// The operations to race against `first`, chosen so that each unordered pair occurs once. The
+    /// exception is two events that both need setup: they are set up in both orders.
     fn seconds(self, state: &State, first: Operation) -> Vec<Operation> {
         let is_before = |other: &Operation| match (first, *other) {
             (Operation::Call(a, x), Operation::Call(b, y)) => (a.name, x) != (b.name, y),
@@ -182,7 +190,8 @@ impl Part {
                 || !is_before(other) && !first.is_event()
                 || ENDINGS.contains(&first.name())
         };
-        // A node that does not lead refuses both at once, unless an event changes its role.
+        // Do not pair two leader-only calls on a non-leader. With no event to change its role, the
+        // node would refuse both immediately.
         let meets =
             |other: &Operation| state.leads || !(first.needs_leader() && other.needs_leader());
         let calls = Operation::calls().skip_while(is_before);
@@ -211,8 +220,9 @@ impl Part {
                 sleepers.filter(|op| op.has_steps()).collect()
             }
             Part::Progress | Part::Commands => {
-                // Two calls with several steps, or a blocking one on a leader, would multiply the
-                // orders of a whole round. They meet in the other parts.
+                // Skip pairs of two multi-step calls, and blocking calls on a leader. Interleaving
+                // them with a whole replication round would take too many executions. The other
+                // `Part` variants cover these pairs.
                 let is_long = |op: &Operation| {
                     let have_steps = first.has_steps() && op.has_steps();
                     if op.blocks() { state.leads } else { have_steps }
@@ -227,7 +237,7 @@ impl Part {
     }
 }
 
-/// One execution of one of these pairs.
+/// Runs one execution: chooses a pair from `part`, races it from `state`, and checks the cluster.
 pub(super) fn run(world: &World, state: &'static State, part: Part) {
     let first = world.choose(part.firsts(state));
     let (mut cluster, scene) = state.set_up(world);
@@ -238,7 +248,7 @@ pub(super) fn run(world: &World, state: &'static State, part: Part) {
     };
     let (second, time) = (world.choose(seconds), scene.member.now());
     let second_ready = match &first_ready {
-        // A message beside itself is a duplicate.
+        // A message event that is paired with itself delivers the same message twice.
         Some(Ready::Message(_)) if first.name() == second.name() => first_ready.clone(),
         _ => match prepare(second, &mut cluster, &scene) {
             Some(ready) => ready,
@@ -248,7 +258,8 @@ pub(super) fn run(world: &World, state: &'static State, part: Part) {
     let has_stood_still = matches!(first_ready, Some(Ready::Turn(_))) && time < scene.member.now();
     let loses = |op: &Operation| matches!(op, Operation::Event(event) if event.needs_losses());
     let losses = [first, second].into_iter().filter(loses).count() + scene.record().isolated.len();
-    // A thread has not run for a while, or the leader may have missed a majority.
+    // The setup itself counts as a fault if it held back a node thread while time passed, or if it
+    // dropped enough messages that the leader may have lost contact with a majority.
     let effect = if has_stood_still || losses > 1 {
         Effect::Fault
     } else {
@@ -256,7 +267,7 @@ pub(super) fn run(world: &World, state: &'static State, part: Part) {
     };
     scene.record().may_lose_term = effect >= Effect::Leadership;
     if part == Part::StalledReads {
-        // So a reader that tries again is overtaken again.
+        // Stall several reads, so that a reader that retries finds its file replaced again.
         scene.member.host.stall_reads(3);
     }
     world.run.forget();
@@ -302,7 +313,8 @@ fn take(shared: &Mutex<Option<Cluster>>) -> Cluster {
     cluster.expect("a thread of a node has lost its work to another thread")
 }
 
-/// `None` if the operation cannot happen. A call needs no preparation.
+/// Sets up `operation`. Returns `None` if it cannot occur in this state, and `Some(None)` for a
+/// call, which needs no setup.
 fn prepare(operation: Operation, cluster: &mut Cluster, scene: &Scene) -> Option<Option<Ready>> {
     match operation {
         Operation::Call(..) => Some(None),
@@ -316,12 +328,12 @@ fn end_without_a_pair(mut cluster: Cluster, scene: &Scene) {
     cluster.refresh();
 }
 
-/// What an operation has beside it.
+/// The circumstances in which one operation runs. They determine whether a call may fail.
 struct Setting {
     scene: Arc<Scene>,
     leads: bool,
     races_wake_ups: bool,
-    /// Of the state and of the other operation.
+    /// The worse of the starting state's effect and the other operation's effect.
     effect: Effect,
 }
 
@@ -337,7 +349,8 @@ impl Setting {
     }
 }
 
-/// The task and the thread of one operation.
+/// Creates the task for one operation. Returns the `Side` that the later checks inspect, and the
+/// thread body that starts the task.
 fn side(
     operation: Operation,
     ready: Option<Ready>,
@@ -354,7 +367,7 @@ fn side(
             scene.record().may_lose_term |= effect >= Effect::Leadership;
             let ready = ready.expect("an event is prepared");
             let happen = async move { ready.happen(&setting.scene) };
-            // A thread of the node may sleep until the stop.
+            // An event need not finish, because an idle node thread may sleep until shutdown.
             (event.thread(), Ends::AtGoal, Task::new(happen))
         }
     };
@@ -373,7 +386,8 @@ fn side(
     )
 }
 
-/// Makes a call, which must succeed unless something beside it is a reason to fail.
+/// Makes a call, and asserts that it succeeds unless the starting state or the other operation
+/// justifies a failure.
 async fn make(call: &'static Call, is_second: bool, blocks: bool, setting: Setting) {
     let caller = Caller::new(&setting.scene, is_second, blocks);
     let outcome = if setting.races_wake_ups {

@@ -26,7 +26,8 @@ struct Race {
 }
 
 impl Race {
-    /// The current thread ends or sleeps.
+    /// Records that the current thread has finished or is going to sleep. The last thread to do so
+    /// ends the race.
     fn leave(&self) {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let own = thread::current().id();
@@ -37,8 +38,8 @@ impl Race {
     }
 }
 
-/// Each thread must begin by taking one of the `locks`. Returns when both threads have ended or
-/// sleep. Loom explores nothing from then on.
+/// Races two threads, each of which must begin by taking one of the `locks`. Returns when each has
+/// finished or gone to sleep. The rest of the execution runs on a fixed schedule.
 pub(crate) fn run(world: &World, locks: &[&dyn BarrierLock], racers: [Racer; 2]) {
     let race = Arc::new(Race {
         running: Mutex::default(),
@@ -60,7 +61,7 @@ pub(crate) fn run(world: &World, locks: &[&dyn BarrierLock], racers: [Racer; 2])
         );
     };
     let start_all = || {
-        // A thread of the set-up may not have reached its first lock yet.
+        // First let any thread that was spawned during setup run up to its first lock.
         checker::yield_now();
         racers.into_iter().for_each(start);
     };
@@ -69,7 +70,7 @@ pub(crate) fn run(world: &World, locks: &[&dyn BarrierLock], racers: [Racer; 2])
     places::on_sleep(move || sleeper.leave());
     world.explore();
     thread::park();
-    // A thread that the other one has woken continues first.
+    // If one racing thread has woken the other, let the woken thread run before the main thread.
     checker::yield_now();
     world.run.end_race();
 }

@@ -85,8 +85,9 @@ pub(super) async fn backup(caller: &Caller) -> Outcome {
     Ok(())
 }
 
-/// A wait without a timeout has ended with a stop. The stop after the checks must not be the end of
-/// a wait whose goal was reached.
+/// Checks a wait without a timeout that returned an error, which must be `Stopped`. If only the
+/// model's final shutdown ended the wait, its condition (`is_reached`) must still be false.
+/// Otherwise, the node has lost a wake-up.
 fn unreached(
     caller: &Caller,
     why: impl Into<WaitError>,
@@ -184,7 +185,7 @@ pub(super) async fn wait_until_stopped(caller: &Caller) -> Outcome {
     Ok(())
 }
 
-/// What a report must state: whether the node leads, and the leadership.
+/// The values that `is_leader` and `leadership` must return now. A stopped node reports no leader.
 fn reportable(caller: &Caller) -> (bool, Leadership) {
     let view = caller.view();
     let mut leadership = leadership_of(view);
@@ -192,8 +193,8 @@ fn reportable(caller: &Caller) -> (bool, Leadership) {
     (view.role == RoleKind::Leader && !view.stopped, leadership)
 }
 
-/// Each report is compared with the node directly after its section. Loom switches no threads
-/// there.
+/// Calls the status getters, and compares each result with the node's actual state. The state
+/// cannot change in between, because loom does not switch threads until the next lock request.
 #[allow(deprecated, reason = "the former names are public calls, too")]
 pub(super) async fn reports(caller: &Caller) -> Outcome {
     const WRONG: &str = "a report differs from the state of the node";

@@ -53,11 +53,12 @@ const REUSED_INDEX: &str = "the second leadership reuses an index";
 const SNAPSHOT: &str = "the former leader gets a snapshot";
 const RESURRECTED: &str = "an overwritten entry is committed";
 
-/// The nodes that take part in every election. With the candidate, any two of them are a majority.
+/// The nodes that every candidate can reach. A candidate needs two votes besides its own, and can
+/// always get them from these nodes.
 const VOTERS: &[u64] = &[2, 3, 4];
 const EVERYONE: &[u64] = &[1, 2, 3, 4, 5];
 
-/// What happens late on node 1.
+/// What is delayed on node 1, the node that leads twice.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Delay {
     Nothing,
@@ -67,7 +68,7 @@ enum Delay {
     Applying,
     /// The calls' futures are not polled again until the second leadership.
     Polling,
-    /// The calls begin after the rival's election, of which node 1 has not heard yet.
+    /// The calls begin after the rival is elected, but before node 1 learns of that election.
     Calls,
 }
 
@@ -78,9 +79,9 @@ enum Ending {
     Healed,
     /// Node 1 is cut off until its calls have timed out.
     Isolated,
-    /// This node is elected, and sends its log to node 1.
+    /// The node with the given ID is elected, and sends its log to node 1.
     Replaced(u64),
-    /// This node is elected, and compacts its log before it reaches node 1.
+    /// The node with the given ID is elected, and compacts its log before it contacts node 1.
     Compacted(u64),
 }
 
@@ -90,11 +91,13 @@ fn async_calls() -> impl Iterator<Item = &'static Call> {
         .filter(|call| call.can_sleep && !call.always_blocks())
 }
 
-/// The calls of clients do not exclude each other, so all of them are open at once.
+/// Runs one history with client calls, such as proposals and reads. These calls do not conflict, so
+/// all of them are pending at the same time.
 fn clients(world: &World) {
     let mut calls = Vec::from_iter(async_calls().filter(|call| call.effect == Effect::Nothing));
-    // The next two leaders put no-ops at the first two indexes. Move the basic proposals further
-    // back, where they share an index with a call of the second leadership.
+    // The next two leaders' no-ops will take the log indexes of the first two calls. Move `propose`
+    // and `propose_then` to the end, so that new calls can reuse their indexes after the
+    // re-election.
     let first_proposal = [calls[0]];
     calls.rotate_left(2);
     let (followers, delay) = world.choose([
@@ -106,7 +109,8 @@ fn clients(world: &World) {
     ]);
     let mut history = History::new(world);
     if history.lead_twice(&calls, followers, delay) {
-        // The new entries end before or after the last entry of the first leadership.
+        // Make no, one or all calls again, so that the new log ends either before or after the last
+        // index that node 1 used in its first term as leader.
         history.call(world.choose([&[], &first_proposal[..], &calls[..]]), true);
         let ending = world.choose([
             Ending::Healed,
@@ -123,7 +127,8 @@ fn clients(world: &World) {
     history.check();
 }
 
-/// A leader accepts one command of an operator at a time, so each command has its own histories.
+/// Runs one history with a membership change or a leadership transfer. A leader accepts only one of
+/// these at a time, so each history uses a single kind of call.
 fn operators(world: &World) {
     let call = world.choose(async_calls().filter(|call| call.effect != Effect::Nothing));
     let (followers, delay) = world.choose([
@@ -146,7 +151,8 @@ struct History {
     calls: Vec<Side>,
     /// The calls of the second leadership that have not succeeded, except open-ended waits.
     unserved: Arc<Mutex<Vec<&'static str>>>,
-    /// The last entry of the first leadership, if the rival has removed it from node 1.
+    /// The last entry that node 1 appended in its first term as leader, if the rival has since
+    /// removed that entry from node 1's log.
     overwritten: Option<Position>,
     /// Replies from the first leadership that node 1 has not received yet.
     late_replies: Vec<Message>,
@@ -157,7 +163,7 @@ impl History {
         let (cluster, scene) = LEADER_OF_FIVE.set_up(world);
         scene.record().may_lose_term = true;
         scene.record().has_timer = true;
-        // Only the chosen candidates campaign.
+        // Suspend all election threads, so that a node campaigns only when `elect` lets it.
         for member in &cluster.members {
             member.reserve("election");
         }
@@ -191,7 +197,8 @@ impl History {
         let late_replies = self.cluster.withheld.take().map(|(_, replies)| replies);
         let last = world.disk(1).log.last();
 
-        // Node 2 may have the new entries, and node 5 never has them.
+        // Try both kinds of rival: node 2 may have received node 1's new entries, but node 5 has
+        // not.
         let rival = world.choose([2, 5]);
         if !self.elect(rival) {
             return false;
@@ -301,7 +308,8 @@ impl History {
             Ending::Compacted(id) if self.elect(id) => {
                 let leader = self.cluster.member(id).node.clone();
                 self.cluster.member(id).keep_log_on_disk_only();
-                // The storage keeps the entries for a follower until the second snapshot.
+                // Take two snapshots, because the storage keeps entries for a lagging follower
+                // until the second one.
                 for _ in 0..2 {
                     drop(leader.propose("later"));
                     self.replicate(id, VOTERS);

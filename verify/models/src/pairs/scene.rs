@@ -6,7 +6,7 @@ use biglock::{Bytes, Payload, Term};
 
 use crate::world::{Cluster, Member, World};
 
-/// The worst that an operation or a starting state may do to a call beside it.
+/// How much an operation or a starting state may disrupt a concurrent call, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Effect {
     /// The call must succeed, if the node has the role for it.
@@ -19,19 +19,22 @@ pub(super) enum Effect {
     Fault,
 }
 
-/// The command with the sequence number 1 in the session of every starting state. Its reply makes
-/// the table of sessions so long that the next bookmarks contain only changes.
+/// The command that every starting state has already run in its session, with sequence number 1.
+///
+/// Its cached reply makes the session table large. Later bookmarks (which an on-disk state machine
+/// persists with its applied index) therefore hold only changes to the table, not a full copy.
 pub(super) const EARLIER: &str = match str::from_utf8(&[b'e'; 400]) {
     Ok(text) => text,
     Err(_) => "",
 };
 
-/// One execution of a pair.
+/// The state that the two operations and the checks share during one execution.
 pub(super) struct Scene {
     pub(super) world: World,
     /// The node on which both operations run.
     pub(super) member: Member,
-    /// Two other voters, and the learner. A starting state may lack them.
+    /// `peer` and `far` are the IDs of two other voters, and `learner` is the learner's ID. In some
+    /// starting states, these nodes do not exist.
     pub(super) peer: u64,
     pub(super) far: u64,
     pub(super) learner: u64,
@@ -39,7 +42,7 @@ pub(super) struct Scene {
     record: Mutex<Record>,
 }
 
-/// What has happened, for the checks after the pair.
+/// What the operations did and returned, for the checks that follow the race.
 #[derive(Default)]
 pub(super) struct Record {
     /// Commands that were refused or lost.
@@ -50,17 +53,17 @@ pub(super) struct Record {
     pub(super) stop_reasons: Vec<String>,
     /// Whether the model has caused a panic in a critical section or a receiving thread.
     pub(super) has_panicked: bool,
-    /// The changes of the members that were reported as committed, and as undecided.
+    /// How many membership changes were reported as committed, and how many as undecided.
     pub(super) changes: (usize, usize),
-    /// Whether an operation has happened that may cost the leader its term.
+    /// Whether something has happened that justifies a new term, such as a fault or a transfer.
     pub(super) may_lose_term: bool,
-    /// The nodes that no message reaches or leaves.
+    /// The nodes that are partitioned from all others.
     pub(super) isolated: Vec<u64>,
     /// Whether an operation has stopped the node.
     pub(super) is_stopped: bool,
     /// Whether an operation has moved the clocks.
     pub(super) has_timer: bool,
-    /// Whether the checks stop the node, to end the waits whose goals were not reached.
+    /// True once the checks have begun the final shutdown, which ends any calls that still wait.
     pub(super) is_over: bool,
 }
 
@@ -84,9 +87,9 @@ impl Scene {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Drops all messages from and to this node, until the checks mend the network.
+    /// Drops all messages from and to node `id`, until the checks heal the network.
     pub(super) fn isolate(&self, id: u64) {
-        // A node may join later.
+        // Include one ID beyond the learner's, for a node that may join later.
         (1..=self.learner + 1).for_each(|other| self.world.cut(id, other));
         self.record().isolated.push(id);
     }

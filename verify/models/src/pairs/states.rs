@@ -10,36 +10,39 @@ use super::scene::{EARLIER, Effect, Scene};
 use crate::checker;
 use crate::world::{Cluster, HEARTBEAT, World};
 
-/// The state of the cluster before a pair.
+/// A starting state: the situation of the cluster before two operations race.
 pub(super) struct State {
-    /// The node on which the pair runs.
+    /// The ID of the node under test, on which both operations run.
     pub(super) node: u64,
     /// Whether that node leads.
     pub(super) leads: bool,
     pub(super) effect: Effect,
-    /// The calls beyond the basic ones that it pairs with each other in the default run.
+    /// The optional groups of calls that the default run races against each other in this state.
+    /// Calls without a topic are always included.
     pub(super) topics: &'static [Topic],
     base: Base,
-    /// Leads from the base to the state. It runs in every execution.
+    /// Takes the cluster from `base` to this state. Unlike `base`, it is not cached across
+    /// executions.
     enter: fn(&mut Cluster, &Scene),
 }
 
-/// An idle cluster with a session, which node 1 leads. Executions start from a copy of it.
+/// Describes an idle cluster that is led by node 1 and has one open session. The cluster is built
+/// once, and each execution starts from a copy.
 #[derive(Clone, Copy)]
 struct Base {
     voters: u64,
     has_learner: bool,
     has_leases: bool,
-    /// Whether a second has passed, so that the transfer thread is due to check the files.
+    /// Whether to let one second pass, so that the periodic check for lost storage files is due.
     is_check_due: bool,
-    /// Whether the node of the pair has its state on disk.
+    /// Whether the node under test has an on-disk state machine.
     on_disk: bool,
-    /// Where the leader has the entries that node 3 lacks.
+    /// If set, node 3 lags, and must catch up from the leader's on-disk log or from its snapshot.
     missed: Option<Missed>,
 }
 
 impl Base {
-    /// Differs from that of every other base.
+    /// A unique key for this combination of fields, under which the built cluster is cached.
     fn number(self) -> u64 {
         let flags = [
             self.has_learner,
@@ -78,7 +81,8 @@ const ON_DISK: Base = Base {
     ..THREE
 };
 
-/// The learner replies before the voters do.
+/// Node 1 leads three voters and a learner. The learner's replies arrive before the voters'
+/// replies.
 pub(super) const LEADER: State = State {
     node: 1,
     leads: true,
@@ -88,7 +92,7 @@ pub(super) const LEADER: State = State {
     enter: |cluster, scene| cluster.nearest = Some(NodeId(scene.learner)),
 };
 
-/// Node 3 of three voters.
+/// Node 3 is a follower in a cluster of three voters.
 const FOLLOWER: State = State {
     node: 3,
     leads: false,
@@ -98,7 +102,7 @@ const FOLLOWER: State = State {
     enter: |_, _| (),
 };
 
-/// Node 1 of three voters. Operator's commands that name the learner are refused.
+/// Node 1 leads three voters. There is no learner, so a call that promotes the learner is refused.
 const PLAIN_LEADER: State = State {
     node: 1,
     leads: true,
@@ -149,7 +153,8 @@ pub(super) const FOLLOWER_DOWN: State = State {
     ..LEADER
 };
 
-/// Node 1 has a lease and takes itself for the leader. Node 2 leads, and has committed a command.
+/// Node 1 has a lease and still believes that it leads, but node 2 has taken over and committed a
+/// command.
 pub(super) const DEPOSED: State = State {
     effect: Effect::Leadership,
     enter: |cluster, scene| {
@@ -193,7 +198,7 @@ pub(super) const INSTALLING: State = State {
     ..FOLLOWER
 };
 
-/// Node 3 has received a snapshot, and has not restored it into its state on disk.
+/// Node 3 has received a snapshot, but has not yet restored its on-disk state machine from it.
 pub(super) const RESTORING: State = State {
     base: Base {
         on_disk: true,
@@ -227,7 +232,7 @@ pub(super) const CANDIDATE: State = State {
     ..FOLLOWER
 };
 
-/// The process of the leader has ended, and node 2 has not noticed that.
+/// The leader's process has exited, and its follower, node 2, has not noticed yet.
 pub(super) const ORPHAN: State = State {
     enter: |cluster, _| cluster.member(1).node.shutdown().expect("it ran"),
     ..CANDIDATE
@@ -284,7 +289,8 @@ fn hand_over(cluster: &mut Cluster, to: u64) {
     cluster.refresh();
 }
 
-/// The disk thread of the node begins to write a command, and hangs until the checks end that.
+/// Makes the node's disk thread hang while it writes a command. The checks after the race unblock
+/// it.
 fn hang(cluster: &mut Cluster, scene: &Scene) {
     let member = scene.member.clone();
     drop(cluster.member(1).node.propose("hung"));
@@ -298,7 +304,7 @@ fn hang(cluster: &mut Cluster, scene: &Scene) {
 }
 
 impl State {
-    /// Whether the next turn of the transfer thread checks the storage's files.
+    /// Whether the transfer thread's next iteration checks that the storage's files still exist.
     pub(super) fn is_check_due(&self) -> bool {
         self.base.is_check_due
     }
@@ -312,12 +318,12 @@ impl State {
         (cluster, scene)
     }
 
-    /// Whether the node of the pair has its state on disk.
+    /// Whether the node under test has an on-disk state machine.
     pub(super) fn is_on_disk(&self) -> bool {
         self.base.on_disk
     }
 
-    /// The cluster of the base.
+    /// Returns a copy of the base cluster, which is built on first use.
     fn base(&self, world: &World) -> Cluster {
         Cluster::prepared(world, ("pairs", self.base.number()), || {
             self.reach_base(world)

@@ -27,7 +27,7 @@ pub(super) const MODELS: &[Model] = &[
     Model {
         name: "calls-failures",
         property: "an error or a panic at any step of the storage, transport or state machine ends every waiting call",
-        // The steps whose failure must have stopped a node.
+        // For each of these steps, some execution must stop a node by failing that step.
         goals: &[
             "sends",
             "writes to the disk",
@@ -77,17 +77,18 @@ const STATES: [&State; 9] = [
     &states::CANDIDATE,
 ];
 
-/// How many heartbeat intervals a run lasts. That is long enough for a leader that has lost its
-/// files to give up its leadership transfer.
+/// The maximum length of a run, in heartbeat intervals. A leader that has lost its files tries to
+/// transfer leadership before it stops, and the run must outlast that transfer's timeout.
 const HEARTBEATS: usize = 5;
 
-/// A node with background work, and the calls that its failure must end.
+/// One test case: a node with background work, and the calls that must return when the node fails.
 struct Trial {
     cluster: Cluster,
     scene: Arc<Scene>,
     /// The chosen call, which has not begun yet.
     call: Side,
-    /// A call of `wait_until_stopped`, which is open however early the chosen call returns.
+    /// A call of `wait_until_stopped`. It ensures that a caller is still waiting when the node
+    /// fails, even if the chosen call has already returned.
     watcher: Side,
 }
 
@@ -130,15 +131,16 @@ impl Trial {
         self.cluster.refresh();
     }
 
-    /// Makes each further step that can fail a choice, until one has failed. The search thus tries
-    /// each failure once. The returned cell receives the failed step and the kind of its failure.
+    /// Makes the search branch at every fallible step from now on: the step either fails or
+    /// succeeds. The branching ends at the first failure, so each failure is tried once. The
+    /// returned `OnceLock` is then set to the name of the failed step and the kind of failure.
     fn choose_failure(&self) -> Arc<OnceLock<(&'static str, Failure)>> {
         let injected = Arc::new(OnceLock::new());
         let (scene, first) = (self.scene.clone(), injected.clone());
         let (task, blocks) = (self.call.task.clone(), self.cluster.has_sleepers);
         let fails = move |step, failure| {
             if let Some(&(_, earlier)) = first.get() {
-                // A leader survives one failed read, so reads keep failing.
+                // A single failed read does not stop a leader, so let all later reads fail too.
                 return earlier == Failure::Read && failure == Failure::Read;
             }
             let is_in_call = if blocks {
@@ -146,7 +148,8 @@ impl Trial {
             } else {
                 task.is_blocked()
             };
-            // A panic inside the call would unwind the caller instead of leaving it waiting.
+            // Inject no panic inside the call itself. It would unwind the caller, whereas this
+            // model tests callers that are left waiting.
             if failure == Failure::Panic && is_in_call || scene.world.choose([true, false]) {
                 return false;
             }
@@ -208,7 +211,8 @@ impl Trial {
         why
     }
 
-    /// Like `check`, and the reason must fit the failure, unless a shutdown came first.
+    /// Runs `check`, and asserts that the node's stop reason matches the injected `failure`, unless
+    /// a shutdown stopped the node first.
     fn check_after(self, failure: Failure) {
         let scene = self.scene.clone();
         match (failure, self.check()) {
@@ -231,13 +235,15 @@ impl Trial {
     }
 }
 
-/// Runs on a fixed schedule, because loom cannot switch threads during a panic.
+/// Injects an error or a panic at one step while a call is pending. This model runs on a fixed
+/// schedule, because loom cannot switch threads during a panic.
 fn failure_at_any_step(world: &World) {
     let state = world.choose(STATES);
     let mut trial = Trial::new(world, state);
     let (member, task) = (trial.scene.member.clone(), trial.call.task.clone());
     if state.is_check_due() && world.choose([false, true]) {
-        // A leader that has lost its files then finds no successor, and stops after a timeout.
+        // A leader that has lost its files tries to transfer leadership. Isolate it, so that the
+        // transfer fails and the node has to stop after a timeout.
         trial.scene.isolate(member.id);
     }
     trial.begin_call();

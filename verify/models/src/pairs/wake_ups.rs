@@ -20,7 +20,7 @@ use crate::{checker, places};
 
 const LIMIT: &str = "the search runs from one wake-up until its callers have ended or sleep";
 
-/// The threads beside the main one.
+/// Counts the spawned threads, so that the main thread can wait until none of them can run.
 #[derive(Clone, Default)]
 struct Threads(Arc<Mutex<Counts>>);
 
@@ -28,9 +28,10 @@ struct Threads(Arc<Mutex<Counts>>);
 struct Counts {
     started: u64,
     ended: u64,
-    /// The waits that have begun. It starts at the value of `sleepers_woken`.
+    /// How often a thread has gone to sleep. It starts at the current value of `sleepers_woken`, so
+    /// that the difference between the two is the number of sleeping threads.
     slept: u64,
-    /// Set while it is parked.
+    /// The main thread, while it is parked.
     main: Option<Thread>,
 }
 
@@ -45,7 +46,8 @@ impl Threads {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The current thread ends or sleeps.
+    /// Records with `count` that the current thread has finished or is going to sleep. Unparks the
+    /// main thread if no other thread can run.
     fn rest(&self, count: fn(&mut Counts)) {
         let mut counts = self.counts();
         count(&mut counts);
@@ -54,7 +56,8 @@ impl Threads {
         }
     }
 
-    /// Starts this thread, and parks the main one until all others have ended or sleep.
+    /// Spawns `new`, if given, and parks the main thread until all others have finished or are
+    /// asleep.
     fn run(&self, new: Option<Racer>) {
         if let Some((name, body)) = new {
             self.counts().started += 1;
@@ -71,8 +74,8 @@ impl Threads {
     }
 }
 
-/// Starts the `sleepers`. The `late` thread starts with the race. The main thread must call the
-/// result after each of its steps.
+/// Runs each of the `sleepers` until it blocks. The `late` thread starts only at the wake-up that
+/// this search explores. Returns a hook that the main thread must call after each cluster step.
 pub(super) fn begin(
     world: &World,
     sleepers: Vec<Racer>,
