@@ -17,8 +17,8 @@ use super::workload::{Driver, Layout, save};
 use crate::checker;
 use crate::world::{World, at};
 
-/// The disk thread names a new snapshot and closes the storage, while the old one is open. The
-/// storage thread retires the old one.
+/// The disk thread switches the log to a new snapshot and closes the storage, while a reader still
+/// has the old snapshot open. Concurrently, the storage thread cleans up the old snapshot's file.
 pub fn replaced(world: &World) {
     let folder = ModelFolder::new(world, State::default());
     let (files, sizes) = (Arc::new(folder.clone()), Layout::Prepared.sizes());

@@ -18,7 +18,8 @@ use crate::world::{World, at};
 
 const LAYOUTS: [Layout; 3] = [Layout::Prepared, Layout::Filled, Layout::Created];
 
-/// The life of a storage, in chapters.
+/// A long workload that covers a storage's life cycle. It is split into chapters, so that a model
+/// can start from the state after any chapter.
 #[rustfmt::skip]
 pub const LIFE: &[&[Step]] = &[
     &[Reopen, Vote, Register, Append(2, 20), Append(4, 200), Jobs, Replace(2, 1), Append(2, 1700)],
@@ -28,7 +29,7 @@ pub const LIFE: &[&[Step]] = &[
     &[Vote, Abandon, Receive(1300), Reopen, Install, Append(1, 20), Put(0), Jobs, Vote],
 ];
 
-/// The operations of which [`workloads`] runs all sequences.
+/// The operations that [`workloads`] combines into every possible sequence of a fixed length.
 pub const OPERATIONS: &[&[Step]] = &[
     &[Append(2, 20)],
     &[Append(4, 200), Jobs],
@@ -41,7 +42,7 @@ pub const OPERATIONS: &[&[Step]] = &[
     &[Receive(3 * CHUNK), Reopen],
 ];
 
-/// Begins the diagram anew, with this line.
+/// Clears the counterexample diagram, and makes `case` its first line.
 pub fn describe(world: &World, case: String) {
     world.run.forget();
     world.note("disk", case.leak());
@@ -100,7 +101,8 @@ pub fn workloads(world: &World) {
     check_misuse(driver);
 }
 
-/// Up to four readers are opened and dropped in every order, between snapshots and idle times.
+/// Opens and drops up to four snapshot readers in every order, interleaved with new snapshots and
+/// the storage's background jobs.
 pub fn open_readers(world: &World) {
     const SNAPSHOT: &[Step] = &[Append(2, 500), Save(0, 1600), Compact(1), Jobs];
     const JOBS: &[Step] = &[Jobs];
@@ -117,7 +119,7 @@ pub fn open_readers(world: &World) {
         }
         operations.push(next);
     }
-    // The file of the last reader is freed.
+    // End with a new snapshot, so that even the most recent reader's file becomes obsolete.
     let last = world.choose([SNAPSHOT, JOBS]);
     operations.extend([SNAPSHOT, last].map(<[Step]>::to_vec));
     world.explore();
@@ -138,7 +140,8 @@ pub fn open_readers(world: &World) {
     driver.check_freed();
 }
 
-/// A folder that has lost its log and its snapshot is refused, also after a power failure.
+/// Simulates a power failure, and deletes every file except `WRITES`. The storage must refuse to
+/// open this directory, instead of treating it as new.
 fn check_emptied(driver: &Driver) {
     let disk = FakeDisk::new(driver.folder.disk.state().crashed(|_, _| false));
     for name in disk.names().unwrap().iter().filter(|name| *name != WRITES) {
@@ -151,7 +154,7 @@ fn check_emptied(driver: &Driver) {
     );
 }
 
-/// Chunks out of order are refused, and so is everything after closing.
+/// Checks that the storage rejects out-of-order snapshot chunks, and any access after it is closed.
 fn check_misuse(mut driver: Driver) {
     let open = driver.open.as_mut().expect("the storage is open");
     let again = open.storage.get().load(&Outside::caller());
@@ -198,7 +201,8 @@ pub struct Crash {
     pub expected: Arc<Reference>,
 }
 
-/// What a power failure can leave of the changes that are not durable.
+/// Returns seven disk states that a power failure could leave. Each keeps a different subset of the
+/// changes that were not yet fsynced.
 fn power_failures(state: &State) -> [(&'static str, State); 7] {
     let age = |change| state.pending() - change;
     [
@@ -312,7 +316,7 @@ pub fn crashes(world: &World) {
     start_on_full_disk(world, driver);
 }
 
-/// A start on a full disk may fail, but it loses nothing.
+/// Opens the storage on a full disk. That may fail, but no data may be missing once space is freed.
 fn start_on_full_disk(world: &World, mut driver: Driver) {
     driver.folder.disk.limit(Some(0));
     let started = driver.step(Reopen);
@@ -326,7 +330,8 @@ fn start_on_full_disk(world: &World, mut driver: Driver) {
     go_on(&mut driver);
 }
 
-/// A storage that has recovered works, and survives the next power failure.
+/// Checks that a recovered storage accepts writes, serves reads, and survives another power
+/// failure.
 pub fn go_on(driver: &mut Driver) {
     driver.run(&[Append(1, 10)]);
     driver.check_readers();
@@ -385,32 +390,32 @@ pub fn errors(world: &World) {
     go_on(&mut driver);
 }
 
-/// The folder of a storage, and an earlier state of it.
+/// An intact data directory for the `damage` model to corrupt. `earlier` is an older copy of it.
 struct Image {
     layout: Layout,
     earlier: FakeDisk,
     state: State,
     expected: Reference,
-    /// The reference during the last write.
+    /// The expected contents if the last write is treated as interrupted, and so may be missing.
     before_last: Reference,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Damage {
     Missing,
-    /// An earlier copy of the file.
+    /// The file is replaced by an older copy of itself.
     Outdated,
-    /// The folder is opened by another node.
+    /// A node with a different ID opens the data directory.
     Foreign,
     Cut(usize),
     Flipped(usize),
-    /// The same after the storage was opened.
+    /// A bit of the byte at this offset is flipped after the storage has been opened.
     FlippedLater(usize),
     /// The last two chunks of a snapshot have changed places.
     Swapped,
 }
 
-/// The bytes at the beginning of each file that are damaged one by one.
+/// A bit flip is tried in each of a file's first `HEAD` bytes. Later bytes are only sampled.
 const HEAD: usize = 28;
 
 fn image(world: &World, layout: Layout) -> Image {
@@ -491,7 +496,7 @@ pub fn damage(world: &World) {
             driver.run(&[Reopen]);
             content[at] ^= 1;
             disk.put(&name, &content);
-            // It may fail, but it may not return other entries.
+            // Reading the corrupt log may fail, but must never return wrong entries.
             return drop(driver.expected.read_all(&*driver.opened().reader()));
         }
         Damage::Swapped => content[used - 2 * (CHUNK + 4)..].rotate_left(CHUNK + 4),
@@ -502,7 +507,8 @@ pub fn damage(world: &World) {
         driver.expected.identity.take_if(|_| name == IDENTITY);
     }
     if lacks_numbers {
-        // Then damage of the last write, a vote, looks like a crash. Earlier damage does not.
+        // Delete the file that records the latest write's number. Corruption of the last write (a
+        // vote) then looks like a torn write, but earlier corruption must still be detected.
         disk.remove(WRITES).unwrap();
         driver.expected = Reference::clone(&image.before_last);
     }
@@ -530,7 +536,8 @@ pub fn damage(world: &World) {
     go_on(&mut driver);
 }
 
-/// Another node refuses the folder, and also one that has only this file of it.
+/// Checks that a node with a different ID refuses the data directory. It must also refuse a
+/// directory that holds only the file `name`, unless that file is a partly received snapshot.
 fn check_foreign(driver: &Driver, name: &str) {
     let open = |disk: FakeDisk| {
         DiskStorage::open_in(

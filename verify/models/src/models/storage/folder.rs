@@ -17,19 +17,22 @@ use crate::{checker, places};
 pub const WRITES: &str = "biglock.writes";
 pub const IDENTITY: &str = "identity.biglock";
 
-/// What an operation uses. Operations on different objects commute. A successful fsync changes
-/// nothing that other threads see, so it has none. A length is one step with the operation before.
+/// A resource that a file operation accesses. Loom reorders only operations that share a resource,
+/// because all others commute.
+///
+/// A successful fsync has no resource, since it changes nothing that other threads can see. Nor
+/// does reading a file's length, which is treated as atomic with the preceding operation.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub enum Object<Name> {
     Name(Name),
     Content(usize),
-    /// The list of complete snapshots: the part of a listing that threads race for.
+    /// The set of complete snapshot files. Threads race only on this part of a directory listing.
     Snapshots,
     /// The pending renames of new files. They matter only if a directory fsync can fail.
     Renames,
 }
 
-/// The objects of an operation that adds or removes these names.
+/// The resources that an operation accesses when it creates, renames or removes these file names.
 fn naming<'a>(names: &[&'a str]) -> Vec<Object<&'a str>> {
     let is_snapshot = |name: &&str| name.starts_with("snapshot-") && name.ends_with(".biglock");
     let mut objects: Vec<_> = names.iter().copied().map(Object::Name).collect();
@@ -40,27 +43,29 @@ fn naming<'a>(names: &[&'a str]) -> Vec<Object<&'a str>> {
 
 type Event = Box<dyn FnOnce() + Send>;
 
-/// What a model sets and observes.
+/// Lets a model inject faults into the directory, and observe its file operations.
 #[derive(Default)]
 pub struct Controls {
     /// The number of operations so far.
     pub operations: usize,
-    /// The number of the one operation that fails.
+    /// If set, the operation with this number (counted from 1) fails.
     pub fails_at: Option<usize>,
     /// Whether directory fsyncs fail, except on `spared_thread`.
     pub fails_directory_syncs: bool,
     pub spared_thread: Option<ThreadId>,
     pub has_failed: bool,
     pub is_closed: bool,
-    /// If set, it receives the state before each change.
+    /// If set, records the disk's state before each change. These states are the crash points.
     pub tape: Option<Vec<State>>,
-    /// If set, each operation first takes the mutexes of its objects, so loom tries all orders.
+    /// If set, each file operation first locks a loom mutex for each resource that it accesses.
+    /// This makes loom try every order of conflicting operations.
     pub mutexes: Option<BTreeMap<Object<String>, Arc<checker::Mutex<()>>>>,
     /// Runs during the next fsync of the file with this name.
     pub during_sync: Option<(&'static str, Event)>,
     /// The files to which a backup has hard links.
     linked: BTreeSet<usize>,
-    /// The first bytes of all segments so far, which end with the seal.
+    /// The first 16 bytes of every log segment so far. They end with the segment's random checksum
+    /// salt, which must be unique.
     seals: BTreeSet<Vec<u8>>,
 }
 
@@ -84,7 +89,7 @@ impl ModelFolder {
         self.controls.lock().unwrap()
     }
 
-    /// The names with this beginning and this end, in order.
+    /// The sorted names of the files that start with `prefix` and end with `suffix`.
     pub fn list(&self, prefix: &str, suffix: &str) -> Vec<String> {
         let mut names = self.disk.names().unwrap();
         names.retain(|name| name.starts_with(prefix) && name.ends_with(suffix));
@@ -117,7 +122,8 @@ impl ModelFolder {
             .iter()
             .filter_map(|object| self.mutex(object))
             .collect();
-        // No other thread runs between this and the operation.
+        // The mutexes can be released immediately, because loom does not switch threads between
+        // here and the file operation.
         drop(mutexes.iter().map(|mutex| mutex.lock()).collect::<Vec<_>>());
         let mut controls = self.controls();
         controls.operations += 1;
@@ -141,7 +147,8 @@ impl ModelFolder {
         Ok(())
     }
 
-    /// A sync that fails discards what it should have made durable.
+    /// Runs an fsync. If the model makes it fail, the fake disk discards the changes that the fsync
+    /// should have made durable.
     fn run_sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let fails = self.change(&[]).is_err();
         self.disk.fail_after(fails.then_some(0));
@@ -173,7 +180,7 @@ impl Folder for ModelFolder {
 
     fn names(&self) -> io::Result<Vec<String>> {
         self.access(&[Object::Snapshots])?;
-        // A file system does not sort them.
+        // Reverse the order, because a real file system does not return sorted names.
         Ok(self.disk.names()?.into_iter().rev().collect())
     }
 
@@ -229,7 +236,8 @@ impl Folder for ModelFolder {
         self.run_sync(|| self.disk.sync())
     }
 
-    /// Counting the fsyncs would multiply the interleavings of races in which none fails.
+    /// True only if the model injects errors. The storage then tracks concurrent directory fsyncs
+    /// under a lock, which would needlessly multiply the interleavings of the other models.
     fn sync_can_fail(&self) -> bool {
         let controls = self.controls();
         controls.fails_directory_syncs || controls.fails_at.is_some()
@@ -288,7 +296,7 @@ impl File for ModelFile {
 
     fn length(&mut self) -> io::Result<u64> {
         self.folder.access(&[])?;
-        // A real file keeps its position.
+        // Restore the seek position, because reading a real file's length does not change it.
         let position = self.file.stream_position()?;
         let length = self.file.length()?;
         self.file.seek(SeekFrom::Start(position))?;
@@ -325,7 +333,7 @@ impl Seek for ModelFile {
 }
 
 impl Drop for ModelFile {
-    /// Closing can free all blocks of a file.
+    /// Asserts that no lock is held. Closing a deleted file frees its blocks, which can be slow.
     fn drop(&mut self) {
         if !std::thread::panicking() {
             places::assert_unlocked("closes a file");

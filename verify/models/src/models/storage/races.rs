@@ -13,12 +13,13 @@ use super::workload::{CHUNK, Driver, Layout, pass, receive, save};
 use crate::checker;
 use crate::world::{World, at};
 
-/// A storage with a snapshot up to entry 2 and a long record with the entries 5 to 7.
+/// Creates a storage with a snapshot up to entry 2, and one large log record with entries 5 to 7.
 fn used(world: &World, layout: Layout) -> Driver {
     let mut driver = Driver::empty(world, layout);
     driver.run(&[Reopen, Put(20), Append(3, 250), Jobs]);
     if matches!(layout, Layout::Filled) {
-        // Half full, so that the next file is ready and adds no job.
+        // Fill half of the segment, so that the next segment's file is preallocated now and not
+        // during the race.
         driver.run(&[Append(1, 200), Jobs]);
     }
     driver
@@ -60,8 +61,8 @@ fn race(world: &World, driver: Driver, steps: &'static [Step]) {
     });
 }
 
-/// A wrong prepared file does no damage until a segment uses it. So the storage begins
-/// two further segments, and is opened again.
+/// Makes the storage start two more log segments, and then reopens it. If the race has corrupted a
+/// preallocated file, that shows only once a segment uses the file.
 fn continue_after_race(driver: &mut Driver) {
     driver.folder.world.run.close();
     driver.folder.disk.limit(None);
@@ -84,10 +85,11 @@ fn continue_after_race(driver: &mut Driver) {
     driver.run(&[Reopen, Close]);
 }
 
-/// The disk thread, and the thread that the storage starts itself.
+/// Races the node's disk thread against the storage's own background thread.
 pub fn background(world: &World) {
     const FULL: Step = Append(1, 900);
-    // The steps that leave work for the storage thread, and those that race with it.
+    // Each case has a layout, setup steps that queue work for the storage thread, and steps that
+    // race with that work.
     let cases: [(Layout, &[Step], &[Step]); 7] = [
         (Layout::Prepared, &[], &[FULL, FULL, Vote]),
         (Layout::Prepared, &[Put(20)], &[FULL]),
@@ -102,7 +104,8 @@ pub fn background(world: &World) {
     let storage = driver.storage().disk().expect("it is one");
     storage.start_thread().expect("loom gives threads");
     if matches!(steps.last(), Some(Close)) {
-        // A sync that takes time is followed by a pause, which closing ends.
+        // Make an fsync take 1 ms. The storage thread pauses after a slow fsync, and closing the
+        // storage must interrupt that pause.
         let monitor = storage.monitor();
         let slow = move || pass(&monitor, "storage", Duration::from_millis(1));
         driver.folder.controls().during_sync = Some(("log.next", Box::new(slow)));
@@ -148,7 +151,8 @@ pub fn failed_fsync(world: &World) {
     });
 }
 
-/// A reader, and a disk thread that also does the background work.
+/// Races a log or snapshot reader against the disk thread, which here also runs the background
+/// jobs.
 pub fn readers(world: &World) {
     let mut driver = used(world, Layout::Prepared);
     driver.run(&[Append(1, 20), Save(0, 20)]);
@@ -161,7 +165,8 @@ pub fn readers(world: &World) {
         })
     };
     if world.choose([true, false]) {
-        // The steps, the entries that are read meanwhile, and whether the storage must keep them.
+        // Each case has the disk thread's steps, the indexes that are read concurrently, and
+        // whether those reads must succeed.
         let cases: [(&[Step], &[u64], bool); 4] = [
             (&[Replace(2, 2)], &[5, 6], true),
             (&[Compact(2), Jobs], &[7], true),
@@ -186,7 +191,7 @@ pub fn readers(world: &World) {
         });
         return race(world, driver, steps);
     }
-    // Long enough to be freed in parts.
+    // This snapshot is large enough that its file is freed in several steps.
     driver.run(&[Put(1600), Jobs]);
     let old = driver
         .expected
@@ -211,7 +216,8 @@ pub fn readers(world: &World) {
     race(world, driver, steps);
 }
 
-/// Saves a snapshot, or else receives it.
+/// Stores `new` as a locally taken snapshot if `saves`, and otherwise as one received from a
+/// leader.
 fn put(store: &dyn SnapshotStore, new: &Snapshot, saves: bool) -> Result<(), StorageError> {
     if saves {
         return save(store, new);
@@ -220,7 +226,7 @@ fn put(store: &dyn SnapshotStore, new: &Snapshot, saves: bool) -> Result<(), Sto
     store.complete(&head(new))
 }
 
-/// A snapshot is saved or received while the storage retires another one, or closes.
+/// Saves or receives a snapshot while the storage deletes an obsolete snapshot, or closes.
 pub fn snapshots(world: &World) {
     let mut driver = used(world, Layout::Filled);
     driver.run(&[Put(20)]);
@@ -246,15 +252,15 @@ pub fn snapshots(world: &World) {
     race(world, driver, if closes { &[Close] } else { &[Jobs] });
 }
 
-/// Leaves the last segment full, and the disk with so much room.
+/// Fills the current log segment, and leaves `room` bytes of free disk space.
 fn fill(driver: &mut Driver, room: usize) {
     driver.folder.disk.limit(Some(6000));
     driver.run(&[Append(1, 5000)]);
     driver.folder.disk.limit(Some(room));
 }
 
-/// The disk has space for a snapshot with its headroom, or for a write of the log beside less of
-/// it.
+/// Races a snapshot against a log write on a nearly full disk. There is space for the snapshot and
+/// its required headroom, but not for the log write as well, so the snapshot may have to give way.
 pub fn room_of_snapshot(world: &World) {
     let mut driver = used(world, Layout::Tight);
     fill(&mut driver, 4 * CHUNK + 150);
@@ -277,10 +283,11 @@ pub fn room_of_snapshot(world: &World) {
     race(world, driver, &[Append(1, 20)]);
 }
 
-/// The disk has space for the next segment, or for a write of the log.
+/// Races the preallocation of the next segment against a log write. The disk has space for only one
+/// of them, and the log write must succeed.
 pub fn room_of_spare(world: &World) {
     let mut driver = used(world, Layout::Prepared);
-    // It uses up the prepared file.
+    // Use up the preallocated file, so that the storage thread has to create another.
     driver.run(&[Jobs, Append(1, 900), Append(1, 20)]);
     let storage = driver.storage().disk().expect("it is one");
     storage.start_thread().expect("loom gives threads");
@@ -289,7 +296,8 @@ pub fn room_of_spare(world: &World) {
     race(world, driver, &[Append(1, 20)]);
 }
 
-/// The files are checked while the storage begins a segment, retires the one before, or closes.
+/// Runs `check_files` while the storage starts a new segment and deletes the old one, or closes.
+/// The check must not report a lost file.
 pub fn presence(world: &World) {
     let driver = used(world, Layout::Prepared);
     let cases: [&[Step]; 2] = [&[Append(1, 900), Put(20), Jobs], &[Close]];
@@ -304,13 +312,15 @@ pub fn presence(world: &World) {
     race(world, driver, steps);
 }
 
-/// The transfer thread discards what it has received, while the storage frees files or closes.
+/// The transfer thread discards an obsolete received snapshot, while the storage deletes old files
+/// or closes.
 pub fn obsolete_part(world: &World) {
     const WHOLE: usize = 2 * CHUNK;
     let mut driver = used(world, Layout::Filled);
     driver.run(&[Put(20), Jobs]);
     let covered = driver.expected.stored.log.before().index;
-    // The index of the received snapshot, the bytes that have arrived, and the racing steps.
+    // Each case has the received snapshot's last index, the number of its bytes that have arrived,
+    // and the disk thread's concurrent steps.
     let cases: [(u64, usize, &[Step]); 4] = [
         (covered, CHUNK, &[Jobs]),
         (covered, CHUNK, &[Close]),

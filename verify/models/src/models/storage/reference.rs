@@ -12,23 +12,25 @@ use biglock::{
 use super::folder::ModelFolder;
 use super::subject::Versions;
 
-/// The effect of all acknowledged writes.
+/// The contents that a storage must have after all acknowledged writes.
 #[derive(Clone, Default)]
 pub struct Reference {
-    /// With the data of the snapshot.
+    /// What the storage must load, including the snapshot's data.
     pub stored: Stored,
     pub identity: Option<Identity>,
     /// A write that began and was not acknowledged.
     pub attempted: Option<Batch>,
     pub writes: u64,
-    /// The entries that a reader must find, each with the number of its write.
+    /// The entries that a log reader must find, by index. Each has the sequence number of the write
+    /// that stored it.
     pub entries: BTreeMap<u64, (Entry, u64)>,
-    /// Clones share them, so they belong to every state of the directory.
+    /// The states of the fake `OtherLog`. All clones share this list, so that it is valid for every
+    /// saved copy of the directory.
     pub versions: Versions,
 }
 
 impl Reference {
-    /// Applies the attempted write.
+    /// Adds the `attempted` write, if any, to the expected contents.
     pub fn acknowledge(&mut self) {
         let Some(batch) = self.attempted.take() else {
             return;
@@ -50,8 +52,11 @@ impl Reference {
         self.stored.apply(batch);
     }
 
-    /// Checks what a storage has loaded. An attempted write is complete or absent, and stays so.
-    /// Its registry is the exception: that may be missing, but is never there without the rest.
+    /// Checks what a reopened storage has loaded. An interrupted write must be either complete or
+    /// absent, and the same outcome is expected from then on.
+    ///
+    /// The write's registry is an exception: it may be missing although the rest of the write
+    /// survived. It must never survive without the rest.
     pub fn check_loaded(&mut self, found: &Stored, identity: Identity) {
         if let Some(batch) = &mut self.attempted
             && batch.registry != identity.registry
@@ -77,7 +82,8 @@ impl Reference {
         self.entries = self.entries.split_off(&found.log.first());
     }
 
-    /// Reads entries. Unless that fails, they must be exactly those within the limits.
+    /// Reads entries `first..=last` with a size limit of `bytes`. If the read succeeds, asserts
+    /// that it returned exactly the expected entries.
     pub fn read(
         &self,
         reader: &dyn LogReader,
@@ -101,7 +107,7 @@ impl Reference {
         Ok(())
     }
 
-    /// Reads from every entry on, with different limits.
+    /// Checks a read that starts at each entry in turn, with varying index and size limits.
     pub fn read_all(&self, reader: &dyn LogReader) -> Result<(), StorageError> {
         let end = self.stored.log.last().index + 1;
         for (at, (&index, (entry, _))) in self.entries.iter().enumerate() {
@@ -119,7 +125,7 @@ impl Reference {
         Ok(())
     }
 
-    /// The oldest write whose segment is needed.
+    /// The sequence number of the oldest write whose log segment must still be kept.
     pub fn oldest_write(&self) -> u64 {
         self.entries
             .values()
@@ -127,7 +133,8 @@ impl Reference {
             .map_or(self.writes, |(_, write)| *write)
     }
 
-    /// Checks that no earlier snapshot is left, and no segment that ends before this write.
+    /// Checks that no obsolete file is still in use: neither a snapshot older than the current one,
+    /// nor a log segment that ends before write number `write`.
     pub fn check_retired(&self, folder: &ModelFolder, write: u64) {
         let count = |prefix: &str, below: u64| {
             let limit = format!("{prefix}{below:012}");
@@ -145,7 +152,7 @@ impl Reference {
     }
 }
 
-/// A snapshot whose data differs from that of others, and from chunk to chunk.
+/// Creates a snapshot with pseudo-random data, so that mixed-up snapshots or chunks are detected.
 pub fn snapshot(last: Position, length: usize) -> Snapshot {
     Snapshot {
         last,
@@ -170,7 +177,7 @@ pub fn head(of: &Snapshot) -> SnapshotHead {
     }
 }
 
-/// Checks the data of an open snapshot, from its middle and from its beginning.
+/// Checks an open snapshot's data by reading it twice: from the middle, and from the start.
 pub fn check_data(data: &mut dyn SnapshotData, expected: &Snapshot) {
     for from in [expected.data.len() / 2, 0] {
         let mut found = Vec::new();

@@ -15,7 +15,8 @@ use crate::checker;
 
 pub enum Subject {
     Disk(Box<DiskStorage>),
-    /// It always has a thread, and loom starts at most four in an execution.
+    /// This storage spawns a thread whenever it is opened. Loom allows four spawned threads, so an
+    /// execution can open it at most four times.
     Files(Box<WithSnapshotFiles<OtherLog>>),
 }
 
@@ -48,18 +49,20 @@ impl Subject {
         }
     }
 
-    /// Whether it reports that it has dropped an interrupted write.
+    /// Whether the storage reports that it discarded an interrupted write when it was opened.
     pub fn has_dropped(&self) -> bool {
         matches!(self, Subject::Disk(storage) if storage.dropped().is_some())
     }
 }
 
-/// Every content that an [`OtherLog`] was asked to have.
+/// Every state that an [`OtherLog`] has tried to write, oldest first.
 pub type Versions = Arc<Mutex<Vec<(Stored, Identity)>>>;
 
-/// The storage of a user. Its file on the fake disk has the number of its content, so its writes
-/// fail and get lost like all others. They do not fsync the directory, which would hide a missing
-/// fsync.
+/// A fake of a user-written log storage.
+///
+/// Its states are kept in `versions`, and its file holds only the current version's number. That
+/// file is on the fake disk, so its writes can fail or be lost like any others. A write does not
+/// fsync the directory, because that would hide a missing fsync in `WithSnapshotFiles`.
 pub struct OtherLog {
     file: Box<dyn File>,
     versions: Versions,
@@ -88,7 +91,7 @@ impl OtherLog {
             versions,
             content: content.unwrap_or((Stored::default(), identity)),
         };
-        // What it loads must be durable.
+        // Write the loaded state again, because a storage may return only state that is durable.
         log.store().map_err(failed)?;
         Ok(log)
     }
@@ -121,7 +124,7 @@ impl Storage for OtherLog {
     }
 
     fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
-        // The write is slow: the storage thread first does all that it has been asked to.
+        // Simulate a slow write, by letting the storage thread finish all its pending jobs first.
         checker::yield_now();
         if batch.registry.is_some() {
             self.content.1.registry.clone_from(&batch.registry);

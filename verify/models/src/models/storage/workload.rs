@@ -20,21 +20,21 @@ use crate::world::{World, at};
 
 pub const NODE: NodeId = NodeId(1);
 pub const CHUNK: usize = 256;
-/// The length of a snapshot that is received.
+/// The size in bytes of each snapshot that the workloads receive from a leader.
 const RECEIVED: usize = 6 * CHUNK;
 
-/// How the storage gets its segments.
+/// The storage configuration under test, mainly how its log segments are allocated.
 #[derive(Clone, Copy, Debug)]
 pub enum Layout {
-    /// They are short, and get prepared files.
+    /// Small segments in preallocated files.
     Prepared,
-    /// The same, but they are used until the file is full.
+    /// Preallocated files, each of which is used until it is full.
     Filled,
-    /// They are short, and each is a new file.
+    /// Small segments, each in a newly created file.
     Created,
-    /// The same, and a snapshot must leave disk space.
+    /// Like `Created`, but a snapshot must leave some disk space free (the headroom).
     Tight,
-    /// It has none: it is a `WithSnapshotFiles` around another log.
+    /// No segments: the storage is a `WithSnapshotFiles` that wraps another log.
     OtherLog,
 }
 
@@ -58,35 +58,39 @@ impl Layout {
     }
 }
 
-/// An operation. Each is possible in every state of an open storage.
+/// One operation of a workload. Any step is valid in any state of an open storage.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     Vote,
-    /// Writes a registry.
+    /// Writes a new `Registry`, which identifies the cluster and its members' data directories.
     Register,
-    /// Appends so many entries of this size.
+    /// `Append(count, size)` appends `count` entries with commands of `size` bytes.
     Append(u64, usize),
-    /// Replaces so many entries at the end by so many of a new term.
+    /// `Replace(old, new)` replaces the last `old` entries with `new` entries of a new term.
     Replace(u64, u64),
-    /// Saves a snapshot that ends so many entries before the end of the log, with this length.
+    /// `Save(behind, length)` saves a snapshot file of `length` bytes, which covers all but the
+    /// last `behind` entries.
     Save(u64, usize),
-    /// Names the saved snapshot in the log, and keeps so many of the entries that it covers.
+    /// `Compact(kept)` makes the saved snapshot current, and compacts the log. The last `kept`
+    /// entries that the snapshot covers stay readable.
     Compact(u64),
-    /// Writes a snapshot of this length beyond the log, together with entries around its end.
+    /// `Put(length)` writes one batch with a snapshot of `length` bytes and three entries. The
+    /// snapshot ends beyond the current log, and the entries start at the snapshot's last index.
     Put(usize),
-    /// Receives so many bytes of a snapshot beyond the log.
+    /// Receives the given number of bytes of a leader's snapshot, which ends beyond the current
+    /// log.
     Receive(usize),
-    /// Receives the rest, and names it in the log.
+    /// Receives the rest of the leader's snapshot, and makes it the current snapshot.
     Install,
     /// Gives up the snapshot that is being received.
     Abandon,
     /// Opens the latest snapshot and a reader of the log, and keeps them open.
     Hold,
-    /// Drops those that were opened at this place of the order, if there are so many.
+    /// `Release(n)` drops the readers of the `n`th remaining `Hold` (counted from 0), if it exists.
     Release(usize),
     /// Makes a backup with hard links.
     Link,
-    /// Runs the background work, unless a thread does.
+    /// Runs the storage's pending background jobs, unless its own thread runs them.
     Jobs,
     /// Lets a minute pass.
     Idle,
@@ -114,24 +118,26 @@ struct Held {
     log: Option<Arc<dyn LogReader>>,
 }
 
-/// A storage, its directory and its reference.
+/// Runs workload steps on a storage in a fake directory, and tracks the expected contents.
 pub struct Driver {
     pub folder: ModelFolder,
     pub layout: Layout,
     pub expected: Reference,
     pub open: Option<Open>,
-    /// If the directory has a tape: each state of it, with the reference of that moment.
+    /// The crash points that were recorded while `Controls::tape` was set. Each is a disk state,
+    /// with the contents that the storage must recover from it.
     pub moments: Vec<(State, Arc<Reference>)>,
     saved: Option<Snapshot>,
     /// The snapshot that is being received, and how many bytes of it have arrived.
     pub transfer: Option<(Snapshot, usize)>,
     held: Vec<Held>,
-    /// The oldest write that was needed at the latest snapshot or start.
+    /// The number of the oldest write that was still needed at the last compaction or restart. Log
+    /// segments that end before this write must be deleted.
     needed: u64,
 }
 
 impl Driver {
-    /// With a closed storage.
+    /// Creates a driver for a disk in `state`. The storage stays closed until `Step::Reopen`.
     pub fn new(world: &World, layout: Layout, state: State, expected: Reference) -> Driver {
         Driver {
             folder: ModelFolder::new(world, state),
@@ -253,7 +259,7 @@ impl Driver {
         Ok(())
     }
 
-    /// A batch that raises the term by so much.
+    /// Creates a batch that increases the term by `terms`.
     fn batch(&self, terms: u64) -> Batch {
         let stored = &self.expected.stored;
         let term = Term(stored.hard_state.term.0 + terms);
@@ -274,7 +280,8 @@ impl Driver {
         batch.with_log(first, entries)
     }
 
-    /// `is_stored` is whether the snapshot is in its file already.
+    /// Writes `batch`, and updates the expected contents. If `is_stored`, the batch's snapshot is
+    /// already in a file, so only its length is passed to the storage.
     fn write(&mut self, mut batch: Batch, is_stored: bool) -> Result<(), StorageError> {
         self.record();
         self.expected.attempted = Some(batch.clone());
@@ -392,7 +399,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Checks all that the readers return.
+    /// Checks that every open log reader and snapshot reader returns the expected data.
     pub fn check_readers(&mut self) {
         let logs = self.held.iter().flat_map(|held| &held.log);
         for reader in logs.chain(&self.opened().reader) {
@@ -405,12 +412,14 @@ impl Driver {
         }
     }
 
-    /// Checks a storage that is closed, or has been idle. After an error, files may stay.
+    /// Checks that a closed or idle storage has deleted all obsolete files. The check is skipped
+    /// after an injected error, which may leave files behind.
     pub fn check_freed(&self) {
         if !self.folder.controls().has_failed {
             self.expected.check_retired(&self.folder, self.needed);
             let mut old = self.folder.list("", ".old");
-            // A file keeps its name while it is read, so that a log without room finds it.
+            // An obsolete snapshot is not unlinked while a reader has it open, so that the storage
+            // can still find it and reclaim its space if the disk fills up.
             for Held { expected, .. } in &self.held {
                 let (index, term) = (expected.last.index, expected.last.term.0);
                 old.retain(|name| *name != format!("snapshot-{index:012}-{term}.old"));
@@ -419,7 +428,8 @@ impl Driver {
         }
     }
 
-    /// Checks that a power failure at this moment would lose nothing. Returns the storage after it.
+    /// Checks that a power failure now would lose no acknowledged write. Returns a driver for the
+    /// storage that has recovered from that failure, on a copy of the disk.
     pub fn check_durable(&self) -> Driver {
         let state = self.folder.disk.state().crashed(|_, _| false);
         let world = &self.folder.world;
