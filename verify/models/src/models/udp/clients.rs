@@ -57,7 +57,7 @@ pub(super) struct Client {
     pub(super) handshakes: usize,
     xid: u64,
     transfer: u64,
-    /// By receiver, transfer and position.
+    /// The reply fragments received so far, keyed by client address and transfer ID, then by index.
     fragments: BTreeMap<(SocketAddr, u64), BTreeMap<u32, Vec<u8>>>,
     replies: Vec<ClientReply>,
 }
@@ -78,7 +78,7 @@ impl Client {
         }
     }
 
-    /// With a session. Node 1 is the only member.
+    /// Starts a single-node cluster, and returns a client and the ID of its newly opened session.
     pub(super) fn of_leader(world: &World, config: UdpConfig) -> (Client, u64) {
         let mut client = Client::new(Network::new(world, &[config]));
         let (node, outside) = (client.net.process(1).node, &mut Outside::claim("election"));
@@ -96,8 +96,8 @@ impl Client {
         }
     }
 
-    /// Becomes another client, which counts from the beginning again. Returns its session. The
-    /// earlier one still confirms what it receives.
+    /// Turns this into a new client with its own ID and address, whose request IDs start over.
+    /// Returns the new session's ID. Fragments sent to the old address are still acknowledged.
     pub(super) fn replace(&mut self) -> u64 {
         self.earlier = Some(self.address);
         (self.id, self.xid, self.transfer) = (self.id + 1, 0, 0);
@@ -203,7 +203,7 @@ impl Client {
         }
     }
 
-    /// Continues until all queues are empty. Returns the outcome of this request.
+    /// Runs the network until all queues are empty. Returns the outcome of request `xid`, if any.
     pub(super) fn outcome(&mut self, xid: u64) -> Option<Outcome> {
         while self.net.advance() {
             for datagram in std::mem::take(&mut self.net.elsewhere) {
@@ -228,7 +228,8 @@ impl Client {
         Some(first.outcome.clone())
     }
 
-    /// Sends a request once, and returns its outcome if that needs no time and no ack.
+    /// Sends a request once, and returns the immediate reply. Returns `None` if the reply is not
+    /// ready yet or is fragmented, because this method neither advances time nor sends acks.
     pub(super) fn ask(&mut self, xid: u64, ask: &AnyAsk) -> Option<Outcome> {
         self.request(xid, ask);
         while self.net.step() {}
@@ -239,7 +240,7 @@ impl Client {
         Some(reply.outcome)
     }
 
-    /// Transmits what is in flight, and returns the numbers and the outcomes of all replies.
+    /// Delivers all datagrams in flight, and returns the request ID and outcome of each reply.
     pub(super) fn take_replies(&mut self) -> Vec<(u64, Outcome)> {
         while self.net.step() {}
         let sent = self.net.elsewhere.drain(..);
@@ -249,7 +250,7 @@ impl Client {
             .collect()
     }
 
-    /// Sends a request, and repeats it once for each fault.
+    /// Sends a request and returns its outcome. Retries at most once for each injected fault.
     pub(super) fn call(&mut self, ask: AnyAsk) -> Outcome {
         (self.xid, self.net.steps) = (self.xid + 1, 0);
         let mut attempts = 0;
@@ -296,7 +297,8 @@ fn race(world: &World) {
             .extend(client.net.in_flight.drain(..));
         if !is_copy {
             client.net.peers[0].receive();
-            // This turn applies the command, and the next one replies.
+            // Apply the command now. The apply thread's next iteration sends the reply, and races
+            // with the duplicate request.
             process.apply();
         }
     }
@@ -356,7 +358,7 @@ fn kinds(world: &World) {
     let (process, outside) = (client.net.process(1), &mut Outside::caller());
     let (one, two) = (NodeId(1), NodeId(2));
     world.explore();
-    // One batch, in which a command is refused.
+    // Send three commands in one burst. One is too large, which must not affect the other two.
     let mut texts = vec![bytes(1, 10), bytes(2, 10)];
     let commands = texts.clone();
     texts.insert(world.choose(0..3), bytes(3, LONG));
@@ -370,7 +372,7 @@ fn kinds(world: &World) {
             outcome => assert_eq!(outcome, Some(done(text)), "a command gets its result"),
         }
     }
-    // The reply to a later request replaces one that is still being sent.
+    // Leave a fragmented reply unfinished. The reply to the client's next request must replace it.
     client.request(200, &AnyAsk::Read(bytes(0, 500)));
     for text in [370, 390, 395, 400, 500]
         .into_iter()

@@ -43,7 +43,7 @@ const INTRODUCTION: Introduction = Introduction {
     asks: false,
 };
 
-/// The reasons for which datagrams were dropped.
+/// Concatenates the names of the drop counters, each repeated as often as it has counted.
 fn reasons(of: Counters) -> String {
     let counts = [
         ("oversized", of.oversized),
@@ -59,7 +59,7 @@ fn reasons(of: Counters) -> String {
     String::from_iter(counts.map(|(name, count)| name.repeat(count as usize)))
 }
 
-/// Datagrams, each with the reason to drop it. A valid one has none.
+/// Test datagrams, each with the counter that must record its drop, or "" if the datagram is valid.
 fn cases() -> Vec<(Vec<u8>, &'static str)> {
     const CONTENT: u32 = LONGEST as u32 + (64 << 10);
     let with = |bytes: &[u8], at: usize, byte| [&bytes[..at], &[byte], &bytes[at + 1..]].concat();
@@ -170,7 +170,8 @@ fn malformed(world: &World) {
     world.reached(CHECKED);
 }
 
-/// The envelope, as the page of the codec describes it. The sender is process 9.
+/// Wraps `content` in an authentication envelope from a sender with process ID 9. This follows the
+/// format in the `codec` documentation, independently of the production encoder.
 fn seal(kind: u8, ticket: &[u8], number: u64, content: &[u8]) -> Vec<u8> {
     let (own, number) = ([0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 1], number.to_be_bytes());
     let signed = [&[130, kind][..], &own, ticket, &number, content].concat();
@@ -186,7 +187,8 @@ fn status(world: &World) {
     let (process, outside) = (node.peer.process.clone(), &mut Outside::caller());
     process.node.receive(outside, heartbeat(1, 2, 3));
     if world.choose([false, true]) {
-        // The reason is longer than a datagram. One of the two cuts falls within a character.
+        // Make the stop reason too long for a datagram, so that it is truncated. Try two
+        // alignments, so that one cut falls inside a two-byte UTF-8 character.
         let text = world.choose(["", "a"]).to_string() + &"\u{e9}".repeat(STATUS_DATAGRAM);
         let thread = text.leak();
         process.node.stop(outside, Stopped::Panicked { thread });
@@ -239,7 +241,7 @@ fn status(world: &World) {
     world.reached(CHECKED);
 }
 
-/// The hosts to which the node sends a message.
+/// Makes the node send `message`, and returns the host numbers (see `address`) of the destinations.
 fn hosts(node: &Single, message: Message) -> Vec<u64> {
     let process = &node.peer.process;
     let lost = process.udp.counters().not_sent;
@@ -262,7 +264,8 @@ fn sources(world: &World) {
         config.peers.extend(peers);
     }
     if kind == "crowd" {
-        // A node that listens on all addresses replies from the one that the sender has used.
+        // A node that is bound to the wildcard address must reply from the IP address to which the
+        // request was sent, however many senders there are.
         config.listen.set_ip([0; 4].into());
         let mut node = Single::new(world, config);
         let (number, length) = (1, 100);
@@ -283,7 +286,8 @@ fn sources(world: &World) {
         let members = members_with(3, &address(33).to_string());
         (node.peer.process.udp).members_changed(&Outside::caller(), &members);
         let (used, other) = world.choose([(3, 33), (33, 3)]);
-        // A message from a third address shows that the node is alive, but is not followed.
+        // Host 99 is neither of node 3's known addresses. A message from there counts as a sign of
+        // life, but must not change where messages to node 3 are sent.
         for host in [used, 99, used] {
             arrive(&mut node, 3, host);
             for _ in 0..UNANSWERED {
@@ -297,7 +301,8 @@ fn sources(world: &World) {
         }
         return world.reached(CHECKED);
     }
-    // One sender repeats its message from another host, before the last one arrives.
+    // Just before the last sender overflows the table of source addresses, node `again` sends a
+    // second message from a new address. That must protect its entry from eviction.
     let again = world.choose([10, 11]);
     for id in ids.clone() {
         if id == 10 + SOURCES {

@@ -1,4 +1,5 @@
-//! Models of small transfers that the thread which calls `send` starts itself.
+//! Models of the fast path for small fragmented messages: the thread that calls `send` transmits
+//! the first fragments itself, instead of waking the sender thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,8 @@ fn entry_for(to: u64, term: u64, index: u64, length: usize) -> Message {
     }
 }
 
-/// Three nodes. Node 1 has completed a transfer to each of the others.
+/// Creates three nodes. Node 1 has already sent a fragmented message to each peer, so the
+/// handshakes are done.
 fn connected(world: &World) -> Network {
     let mut configs = [1, 2, 3].map(|id| config(id, false));
     configs[0].peers.insert(NodeId(3), address(3));
@@ -48,7 +50,8 @@ fn connected(world: &World) -> Network {
     net
 }
 
-/// The second thread sends to another node, or the same entry, or an entry of a later term.
+/// Two threads call `send` concurrently. The first sends an entry to node 2. The second sends that
+/// entry to node 3, sends it to node 2 as well, or sends node 2 an entry of a later term.
 fn direct_start(world: &World) {
     let mut net = connected(world);
     let (to, term) = world.choose([(3, 1), (2, 1), (2, 2)]);
@@ -69,7 +72,8 @@ fn direct_start(world: &World) {
         net.expect(&message);
         world.thread(name, move |outside| {
             udp.send(outside, &message);
-            // The last thread gives the sender a lookup, in case it has had no work.
+            // The sender thread would sleep forever if the race gave it no work. So the last thread
+            // to finish adds a host name, which wakes the sender for a DNS lookup.
             if let Some(udp) = Arc::into_inner(udp) {
                 udp.members_changed(outside, &members_with(3, HOST));
             }
@@ -82,7 +86,8 @@ fn direct_start(world: &World) {
     });
 }
 
-/// A retransmission to node 3 is due when the caller sends to node 2.
+/// A caller sends to node 2 while a retransmission to node 3 is due. The caller must leave that
+/// retransmission to the sender thread.
 fn caller_work(world: &World) {
     world.explore();
     let mut net = connected(world);

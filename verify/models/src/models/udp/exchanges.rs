@@ -87,13 +87,13 @@ pub(crate) const MODELS: &[Model] = &[
 const BOTH: &str = "two faults happen";
 const LEFT_BEHIND: &str = "a datagram goes to the former address";
 
-/// Two nodes, with and without a key.
+/// Creates a network of two nodes. The search tries it both with and without an authentication key.
 fn pair(world: &World) -> Network {
     world.explore();
     Network::pair(world, world.choose([false, true]))
 }
 
-/// A part of the snapshot that ends at `index`.
+/// An InstallSnapshot message with the chunk at `offset` of the snapshot that ends at `index`.
 fn chunk(index: u64, offset: u64) -> Message {
     let chunk = Chunk {
         last: at(1, index),
@@ -186,7 +186,8 @@ fn one_fault(world: &World) {
 fn two_faults(world: &World) {
     let mut net = pair(world);
     exchange(&mut net, 1);
-    // An altered datagram is like a lost one, and an immediate copy like a late one.
+    // Omit two faults to keep the search small: `Altered` has the same effect as `Lost`, and
+    // `Duplicated` is similar to `Replayed`.
     let faults = &[
         Fault::Lost,
         Fault::Reordered,
@@ -236,7 +237,7 @@ fn interruptions(world: &World) {
     enum Event {
         Outage,
         LongOutage,
-        /// Every send of this node fails, until node 1 has abandoned its queue.
+        /// Every send fails on the node with the given ID, until node 1 abandons its send queue.
         SendsFail(u64),
         NarrowPath,
         NewTerm,
@@ -263,7 +264,8 @@ fn interruptions(world: &World) {
     ]);
     match event {
         Outage => {
-            // After many timeouts a transfer begins again, although it may have arrived.
+            // After repeated timeouts, the sender restarts the transfer even if only the acks were
+            // lost. So allow each message to arrive twice.
             net.owed.clear();
             net.expect(&messages);
             net.carries = 0;
@@ -291,7 +293,7 @@ fn interruptions(world: &World) {
         }
         NarrowPath => net.carries = 548,
         NewTerm => net.send(&[entry(2, 2, LONG)]),
-        // The queue has them, so they arrive once.
+        // Send the same messages again. They are still queued, so the duplicates must be dropped.
         Repetition => net
             .process(1)
             .udp
@@ -310,7 +312,7 @@ fn moves(world: &World) {
     #[derive(Clone, Copy, PartialEq)]
     enum By {
         Log,
-        /// The node sends nothing from its new address.
+        /// Only the membership in the log reveals the new address. The moved node sends nothing.
         LogAlone,
         Name,
         Source,
@@ -323,7 +325,8 @@ fn moves(world: &World) {
         process.record().host = Some(vec![ipv6, address(host)]);
     };
     if matches!(by, By::Name | By::Source) {
-        // A clone that was not started does not stop the transport.
+        // Remove the configured peer addresses, through a clone that shares the transport's state.
+        // Stopping this clone must not stop the transport, because the clone was never started.
         (*process.udp).clone().with_peers([].into()).stop(outside);
     }
     resolve(2);
@@ -403,7 +406,7 @@ fn key_rotation(world: &World) {
         config.keys = Keys::read_with("keys".into(), |_| Ok(KEY.into())).ok();
     }
     let mut net = Network::new(world, &configs);
-    // A file that is missing or invalid changes nothing.
+    // An invalid key file (node 1) or a missing one (node 2) must leave the current keys in use.
     net.process(1).record().key_file = Some("too short".into());
     net.pass(LOOKUP);
     for id in [1, 2] {
@@ -439,7 +442,8 @@ fn invalid(world: &World) {
     net.send(&[entry(1, 2, 10)]);
     let (valid, buffer) = (net.in_flight[0].bytes.clone(), &mut [0; SAFE_DATAGRAM]);
     let has_key = net.process(2).config().keys.is_some();
-    // Without a key, only the version and the cluster are certain to be noticed.
+    // Without a key there is no MAC, so a bit flip is reliably detected only in the first 9 bytes:
+    // the version and the cluster number.
     for at in 0..if has_key { valid.len() } else { 9 } {
         let mut altered = valid.clone();
         altered[at] ^= 1;
@@ -477,13 +481,14 @@ fn earlier_release(world: &World) {
     let mut net = Network::pair(world, false);
     net.send(&[entry(1, 1, LONG), entry(1, 2, LONG)]);
     net.send(&[entry(1, 3, 10)]);
-    // That release takes the handshake for a status request.
+    // Imitate release 0.1.0, which mistakes the handshake for a status request and sends a report.
     net.in_flight[0] = datagram(
         1,
         codec::encode_status_request(&mut [0; STATUS_DATAGRAM], CLUSTER),
     );
     net.step();
-    // These datagrams are the exception to the limit, so the network does not take the turns.
+    // Node 1 now sends each message as one oversized datagram. `Network` would fail its size check
+    // on these, so run the receiver and the sender by hand.
     let (process, outside) = (net.process(1), &mut Outside::claim("sender"));
     process.record().arrived.extend(net.in_flight.pop_front());
     net.peers[0].receive();

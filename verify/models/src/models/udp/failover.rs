@@ -62,10 +62,11 @@ pub(crate) const MODELS: &[Model] = &[
 
 const TWO: NodeId = NodeId(2);
 
-/// The bit that marks the number of a query.
+/// The bit that marks a request ID as belonging to a leader query.
 const QUERY: u64 = 1 << 63;
 
-/// The mark of a client whose requests may name its cluster, and the tag for none.
+/// `HAS_TAGS` in a client ID means that the client's request IDs carry a cluster tag.
+/// `UNKNOWN_CLUSTER` is the tag of a client that does not know its cluster yet.
 const HAS_TAGS: u64 = 0xb1_610c << 40;
 const UNKNOWN_CLUSTER: u64 = 1 << 32;
 
@@ -78,7 +79,7 @@ fn names(leader: Option<u64>) -> Outcome {
     Outcome::NotLeader { leader }
 }
 
-/// The replies to the client, after one more turn of the receiver.
+/// Runs one more iteration of the node's receiver, and returns the replies sent to the client.
 fn replies(client: &mut Client) -> Vec<(u64, Outcome)> {
     client.net.peers[0].receive();
     client.net.pass(Duration::ZERO);
@@ -99,7 +100,8 @@ fn race(world: &World) {
     receiver.thread(world, "receiver", |receiver, outside| {
         assert!(receiver.turn(outside))
     });
-    // It stands for the election thread, which also changes the leader at any time.
+    // In production, the election thread can change the known leader while the receiver handles a
+    // request. This thread has the same effect, by delivering a heartbeat.
     world.thread("leader", move |outside| {
         process.node.receive(outside, heartbeat(2, 1, 1));
     });
@@ -119,7 +121,8 @@ fn race(world: &World) {
     });
 }
 
-/// Node 1 leads, and commits nothing, because node 2 never replies.
+/// Checks which clients are notified when node 1 stops leading. Requests stay pending on node 1,
+/// because the other voter, node 2, never replies.
 fn held(world: &World) {
     let (mut client, session) = Client::of_leader(world, config(1, false));
     let (node, outside) = (client.net.process(1).node, &mut Outside::caller());
@@ -142,7 +145,8 @@ fn held(world: &World) {
                 assert_eq!(client.ask(QUERY | 11, &query()), Some(names(Some(1))));
                 assert_eq!(client.ask(QUERY | 10, &query()), busy, "it has the request");
             }
-            // At a stop, the request itself is answered.
+            // When the node stops, the pending request gets its own reply (`Undecided`). A separate
+            // notice is then expected only if the client has also sent a leader query.
             (case == "queried" || !stops).then_some(QUERY | 10)
         }
         "done" => {
@@ -184,7 +188,9 @@ fn queries(world: &World) {
     world.reached(CHECKED);
 }
 
-/// The leader runs at the first check. At the second one, its machine sends no ICMP.
+/// The failure detector probes the leader twice. The first time, the leader is alive. The second
+/// time, the UDP probe gets neither a reply nor an ICMP error, so the result depends on the TCP
+/// probe.
 fn probe_port(world: &World) {
     let process = Process::new(world, config(1, false), 2, 1);
     let checks = Peer::new(process.clone()).checks.expect("no thread has it");
@@ -211,7 +217,7 @@ fn probe_port(world: &World) {
         assert!(checks.turn(outside));
         if is_lost && millis == 60 {
             assert!(!process.record().probed.is_empty(), "no probe was lost");
-            // The thread tries the port again without a question.
+            // The failure detector must retry the lost probe on its own, without a new request.
             process.record().port = Port::Open(Some(1));
             process.tick(Duration::from_secs(1));
             assert!(checks.turn(outside));
@@ -226,7 +232,8 @@ fn probe_port(world: &World) {
     world.reached(CHECKED);
 }
 
-/// The leader hangs for some checks, and is then killed. The checks may go on meanwhile.
+/// The leader hangs during some failure detector probes, and is then killed. The resulting "port
+/// closed" error takes a round trip to arrive, during which further probes may start.
 fn late_refusals(world: &World) {
     const CHECKS_PER_ROUND_TRIP: u32 = 20;
     let process = Process::new(world, config(1, false), 2, 1);
@@ -235,7 +242,7 @@ fn late_refusals(world: &World) {
     world.explore();
     let round_trip = Duration::from_millis(world.choose([1, 110, 3000]));
     let (unanswered, goes_on) = world.choose([(0, false), (0, true), (1, false), (45, true)]);
-    // Node 3 is no member, so its heartbeat may be forged.
+    // Node 3 is not a member, so its heartbeat could be forged, and it must not be probed.
     let leader = world.choose([2, 3]);
     let (outside, now) = (&mut Outside::claim("leader"), Time::from_millis(60));
     let (from, to) = (address(leader), address(1));
@@ -274,7 +281,8 @@ fn late_refusals(world: &World) {
     process.record().port = Port::Closed;
     ask(outside);
     if goes_on {
-        // Only the first check of a silence is certain to stay open.
+        // The number of open probes is limited, and only the first unanswered probe is sure to be
+        // kept. If that probe predates the kill, allow a second round trip for the detection.
         let checks = CHECKS_PER_ROUND_TRIP * if unanswered == 0 { 1 } else { 2 };
         for _ in 0..checks {
             if reports(outside) == 0 {
@@ -293,7 +301,8 @@ fn late_refusals(world: &World) {
     world.reached(CHECKED);
 }
 
-/// Node 1 sends to node 2 once a millisecond.
+/// Node 1 sends to node 2 every millisecond. If node 2 is silent, node 1 must resolve its host name
+/// again, and must throttle these sends while the socket is congested.
 fn silent_node(world: &World) {
     let mut net = Network::new(world, &[config_with_host(2), config(2, false)]);
     let process = net.process(1);

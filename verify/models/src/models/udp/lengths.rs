@@ -125,7 +125,7 @@ fn size_classes(world: &World) {
     world.reached(CHECKED);
 }
 
-/// The entries from `first` to `last`.
+/// An AppendEntries message with the entries `first..=last`.
 fn entries(first: u64, last: u64) -> Message {
     let of = |index| match entry(1, index, LONG).body {
         Body::AppendEntries { entries, .. } => entries[0].clone(),
@@ -155,7 +155,9 @@ fn chunk(index: u64, offset: u64, length: usize, has_head: bool) -> Message {
     message(1, 2, 1, Body::InstallSnapshot { chunk, beat })
 }
 
-/// What a message brings: indexes of entries, or bytes and the head of a snapshot.
+/// Lists the data in a message as comparable units: `(0, index)` for an entry,
+/// `(snapshot index, end offset)` for each `LONG` bytes of a snapshot, and `(snapshot index, 0)`
+/// for the snapshot's header.
 fn units(message: &Message) -> Vec<(u64, u64)> {
     match &message.body {
         Body::AppendEntries { prev, entries, .. } => {
@@ -190,7 +192,8 @@ fn queue(world: &World) {
     let delivered = net.process(2).record().delivered.clone();
     let arrived = Vec::from_iter(delivered.iter().flat_map(units));
     for (position, message) in sent.iter().enumerate() {
-        // A leader that goes back sends the later entries again.
+        // A queued message may be dropped if a later AppendEntries starts at or before its first
+        // index. The leader has then backed up, and will resend the entries that follow.
         let is_replaced = |later: &Message| {
             matches!(later.body, Body::AppendEntries { .. }) && units(later)[0] <= units(message)[0]
         };

@@ -16,7 +16,7 @@ use super::EMPTY;
 use super::process::{CLUSTER, Datagram, Process, RECEIVE_BUFFER, address, config};
 use crate::world::{World, at, message};
 
-/// More steps than any exchange takes.
+/// An exchange that takes this many steps is considered stuck.
 const MAX_STEPS: usize = 1500;
 
 /// The number of datagrams that overtake a late one.
@@ -25,10 +25,10 @@ const LATE: usize = 6;
 /// The length of a command that takes two fragments.
 pub(super) const LONG: usize = 1300;
 
-/// The host of the clients.
+/// The host number of the client's address (see `address`).
 pub(super) const CLIENT: u64 = 100;
 
-// Goals that show that a fault has taken effect.
+// Reachability assertions (goals) that confirm that each kind of fault has hit a fragment.
 pub(super) const LOST: &str = "a fragment is lost";
 pub(super) const DUPLICATED: &str = "a fragment arrives twice in a row";
 pub(super) const REORDERED: &str = "a fragment is overtaken by the next datagram";
@@ -44,14 +44,14 @@ pub(super) const CONGESTED: &str = "a fragment is sent on a congested socket";
 pub(super) enum Fault {
     Lost,
     Duplicated,
-    /// It arrives after the next one.
+    /// The datagram arrives after the next one.
     Reordered,
     Late,
-    /// It arrives, and a copy arrives late.
+    /// The datagram arrives normally, and a duplicate arrives later.
     Replayed,
-    /// With keys in its content, and otherwise in its header.
+    /// A bit is flipped: mid-datagram if there is a MAC to detect it, and otherwise in the header.
     Altered,
-    /// Its receiver restarts before it arrives.
+    /// The receiving process restarts just before the datagram arrives.
     Restart,
     /// The socket returns an error; see [`Network::allow_failed_send`].
     NotSent,
@@ -80,7 +80,7 @@ impl Fault {
 struct Delayed {
     datagram: Datagram,
     fault: Fault,
-    /// The number of datagrams that are still transmitted before it.
+    /// How many more datagrams are transmitted before this one is released.
     others: usize,
     /// Whether a later datagram has reached the same receiver.
     is_overtaken: bool,
@@ -93,13 +93,14 @@ pub(super) const FAULTS: &[Fault] = {
     ]
 };
 
-/// A process and its threads. A model may take a thread away.
+/// A process, and the state of its transport's thread loops. A loop's field is `None` while a model
+/// runs that loop on a separate thread.
 pub(super) struct Peer {
     pub(super) process: Process,
     pub(super) receiver: Option<Receiver>,
     pub(super) sender: Option<Sender>,
     pub(super) checks: Option<ProcessChecks>,
-    /// The time until its sender wakes, and whether its queues are empty.
+    /// The time until the sender thread's next deadline, and whether the send queues are empty.
     due: (Duration, bool),
 }
 
@@ -108,24 +109,27 @@ pub(super) struct Network {
     pub(super) peers: Vec<Peer>,
     pub(super) in_flight: VecDeque<Datagram>,
     delayed: Vec<Delayed>,
-    /// The datagrams that a process has received, and those to other addresses.
+    /// `history` has the datagrams that were delivered to a node. `elsewhere` has those sent to any
+    /// other address, such as a client's.
     pub(super) history: Vec<Datagram>,
     pub(super) elsewhere: Vec<Datagram>,
-    /// How many datagrams may still suffer one of these faults, and the faults so far.
+    /// `budget` is how many more faults may be injected, and of which kinds. `faults` lists those
+    /// injected so far.
     pub(super) budget: (usize, &'static [Fault]),
     pub(super) faults: Vec<Fault>,
-    /// Whether a receiver finds all datagrams of a burst at once.
+    /// If true, consecutive datagrams to one node all reach its socket before its receiver runs.
     pub(super) bursts: bool,
-    /// Longer datagrams are lost.
+    /// The path MTU: datagrams of more than this many bytes are dropped.
     pub(super) carries: usize,
     /// How many datagrams have exceeded `carries`, and how many replays were refused.
     pub(super) not_carried: usize,
     pub(super) refused_replays: usize,
-    /// The unfragmented messages whose own datagram was lost or delayed. The transport sends them
-    /// only once.
+    /// Unfragmented messages that need not arrive, because a fault hit their datagram and the
+    /// transport does not retransmit them.
     excused: Vec<Message>,
-    /// Whether a fault may have cost any unfragmented message: a restart empties the socket and
-    /// invalidates tickets, and no datagram leaves without a ticket.
+    /// True if no unfragmented message is required to arrive. This is set by a restart, which
+    /// empties the socket and invalidates the replay protection tickets. It is also set by a fault
+    /// in a ticket exchange, because nothing can be sent without a ticket.
     excuses_all: bool,
     sent: Vec<Message>,
     /// The messages that must arrive.
@@ -137,14 +141,14 @@ pub(super) struct Network {
     pub(super) steps: usize,
 }
 
-/// Bytes in which every fragment differs.
+/// Pseudo-random bytes, so that mixed-up fragments are detected.
 pub(super) fn bytes(seed: u64, length: usize) -> Bytes {
     let mut bytes = vec![0; length];
     fastrand::Rng::with_seed(seed).fill(&mut bytes);
     bytes.into()
 }
 
-/// A message of node 1 to node 2 with the entry of this index.
+/// An AppendEntries from node 1 to node 2, with one command of `length` bytes at `index`.
 pub(super) fn entry(term: u64, index: u64, length: usize) -> Message {
     let payload = Payload::Command(bytes(index, length));
     let body = Body::AppendEntries {
@@ -201,7 +205,7 @@ impl Peer {
         }
     }
 
-    /// One turn of the receiver. Returns the memory of its incomplete messages.
+    /// Runs one iteration of the receiver. Returns the bytes held for partly reassembled messages.
     pub(super) fn receive(&mut self) -> usize {
         let receiver = self.receiver.as_mut().expect("no thread has it");
         assert!(
@@ -240,7 +244,7 @@ impl Network {
         }
     }
 
-    /// Nodes 1 and 2.
+    /// Creates a network of nodes 1 and 2.
     pub(super) fn pair(world: &World, has_key: bool) -> Network {
         Network::new(world, &[config(1, has_key), config(2, has_key)])
     }
@@ -249,8 +253,8 @@ impl Network {
         self.peers[id as usize - 1].process.clone()
     }
 
-    /// Congests all sockets. Each may drain, and later fill again, whenever its transport polls it.
-    /// Congestion loses nothing, so it excuses nothing.
+    /// Marks every socket's send buffer as congested. At any poll, a buffer may drain, and later
+    /// fill once more. Congestion drops no datagrams, so all messages must still arrive.
     pub(super) fn congest(&self) {
         for peer in &self.peers {
             let mut record = peer.process.record();
@@ -284,7 +288,8 @@ impl Network {
         self.work(id.0 as usize - 1);
     }
 
-    /// Records messages that are sent. They replace those of earlier terms.
+    /// Records that `messages` were sent and must arrive. Messages of earlier terms no longer need
+    /// to arrive, because the transport may discard them.
     pub(super) fn expect(&mut self, messages: &[Message]) {
         self.owed.retain(|owed| owed.term >= messages[0].term);
         self.sent.extend_from_slice(messages);
@@ -310,7 +315,7 @@ impl Network {
         );
     }
 
-    /// Takes the turns of a process that are due, and collects what it has sent.
+    /// Runs all due work of the process `peers[at]`, and puts the datagrams that it sent in flight.
     fn work(&mut self, at: usize) {
         loop {
             self.count_step();
@@ -350,7 +355,8 @@ impl Network {
             );
             self.in_flight.push_back(datagram);
         }
-        // The window is a quarter of the buffer, without headers and short messages.
+        // The send window is a quarter of the receive buffer. Allow a third, because the window
+        // does not count headers and unfragmented messages.
         let in_flight: usize = self
             .in_flight
             .iter()
@@ -371,8 +377,8 @@ impl Network {
         })
     }
 
-    /// Passes a datagram to its receiver, which must refuse it if it `is_invalid`. With keys, it
-    /// must also refuse a copy, except that of a question for a ticket.
+    /// Delivers a datagram. If `is_invalid`, asserts that the receiver drops it. With keys, the
+    /// receiver must also drop any duplicate, except a duplicate ticket request.
     pub(super) fn deliver(&mut self, datagram: Datagram, is_invalid: bool) {
         for delayed in &mut self.delayed {
             delayed.is_overtaken |= delayed.datagram.to == datagram.to;
@@ -424,7 +430,8 @@ impl Network {
         }
     }
 
-    /// Delivers the next datagram, or lets it suffer each fault in turn.
+    /// Delivers `datagram`, or injects a fault that the budget allows. The search tries each
+    /// option.
     fn transmit(&mut self, datagram: Datagram) {
         let receiver = self.receiver_of(&datagram);
         let is_possible = |fault: &Fault| {
@@ -476,7 +483,7 @@ impl Network {
         }
     }
 
-    /// Reaches the fault's goal if it has hit a fragment.
+    /// Marks the fault's goal as reached if the affected datagram is a fragment.
     fn record_effect(&self, fault: Fault, datagram: &Datagram) {
         if is_fragment(datagram) {
             self.world.reached(fault.goal());
@@ -539,8 +546,8 @@ impl Network {
         let Some(next) = busy.map(|peer| peer.due.0).min() else {
             return false;
         };
-        // A sender gives up after two seconds or four round trips. A late datagram shows a long
-        // one.
+        // A sender abandons its queue after 2 s or four RTTs, whichever is longer. A delayed
+        // datagram can raise the RTT estimate, but not beyond the total elapsed time.
         assert!(
             next <= Duration::from_secs(2).max(4 * self.elapsed),
             "a message or a request is stuck in a queue (faults: {:?})",
@@ -591,7 +598,8 @@ impl Network {
         }
     }
 
-    /// Delivers the late datagrams, too, and checks that no memory remains in use.
+    /// Ends the exchange: delivers all remaining datagrams, including delayed ones, and checks that
+    /// all reassembly memory is freed.
     pub(super) fn finish(&mut self) {
         self.settle();
         self.budget.0 = 0;

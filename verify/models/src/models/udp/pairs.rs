@@ -70,11 +70,11 @@ pub(crate) const MODELS: &[Model] = &[
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// The only voter.
+    /// The node leads a single-node cluster.
     Leader,
-    /// The same, and its thread "backup" waits for a request of the backup [`OPEN`].
+    /// Like `Leader`, but backup [`OPEN`] has begun, and its thread waits for a chunk request.
     Backup,
-    /// Its leader replies to nothing.
+    /// The node follows a leader that never replies.
     Follower,
 }
 
@@ -84,9 +84,9 @@ const ABSENT: NodeId = NodeId(3);
 /// A kind of request.
 struct Request {
     name: &'static str,
-    /// It gets the session.
+    /// Builds the request from the client's session ID.
     ask: fn(u64) -> AnyAsk,
-    /// Whether a leader that runs may give this outcome.
+    /// Whether an outcome is a valid reply from a running leader.
     fits: fn(&Outcome) -> bool,
 }
 
@@ -166,7 +166,7 @@ const REQUESTS: &[Request] = &[
     request("end of a backup", |_| chunk(OPEN, 0), is_of_backup),
 ];
 
-/// The number of the backup of a client that follows an earlier one.
+/// The ID of the backup that the second client downloads in `late_copies`.
 const RUNNING: u64 = OPEN + 2;
 
 #[rustfmt::skip]
@@ -179,7 +179,8 @@ fn is_chunk(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Value(reply) if reply.starts_with(&[0; 4]))
 }
 
-/// What happens beside the receiver. A thread "backup" runs beside both. The disk is instant.
+/// The events that race with the receiver thread. A backup thread, if there is one, runs
+/// concurrently with both. There is no disk event, because writes complete instantly.
 const EVENTS: [&str; 5] = [
     "apply turn",
     "sender turn",
@@ -188,7 +189,7 @@ const EVENTS: [&str; 5] = [
     STOP_OF_TRANSPORT,
 ];
 
-/// Longer than every timeout of the transport.
+/// The event that advances the clock past every timeout of the transport.
 const TIMER: &str = "timer";
 const STOP_OF_NODE: &str = "stop of the node";
 const STOP_OF_TRANSPORT: &str = "stop of the transport";
@@ -224,7 +225,7 @@ fn arrive(client: &mut Client, xid: u64, ask: &AnyAsk) {
     process.record().arrived.extend(datagrams);
 }
 
-/// `None` if the thread of the event gets no work.
+/// Returns the thread that performs `event`, or `None` if that thread would have no work.
 fn prepare(event: &'static str, process: Process, sender: Shared<Sender>) -> Option<Racer> {
     let outside = || Outside::claim("operator");
     Some(match event {
@@ -251,7 +252,8 @@ fn prepare(event: &'static str, process: Process, sender: Shared<Sender>) -> Opt
     })
 }
 
-/// The earlier request is for a backup if the state has one.
+/// Races the receiver, as it handles one of the `wanted` requests, against one event. An optional
+/// earlier request gives the other threads work. In `State::Backup`, that is a backup request.
 fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
     let suits = |request: &&Request| request.is_for_backup() == (state == State::Backup);
     let earlier = REQUESTS.iter().filter(|_| state != State::Follower);
@@ -295,9 +297,9 @@ fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
     check(world, &mut client, (state, event), &asked);
 }
 
-/// A client makes a request and leaves. The next one begins a backup, and makes a request with the
-/// same number. A copy of the earlier request arrives at each moment of that, in one order of the
-/// threads.
+/// A first client makes a request and leaves. A second client starts a backup, and then makes a
+/// request with the same request ID. A duplicate of the first client's request arrives after any of
+/// these steps, and must not affect the second client. The threads run on a fixed schedule.
 fn late_copies(world: &World) {
     let earlier = world.choose(REQUESTS.iter().chain([&LATER_CHUNK]));
     let others = REQUESTS.iter().filter(|request| !request.is_for_backup());
@@ -387,11 +389,11 @@ fn late_copies(world: &World) {
     world.explore();
 }
 
-/// Each request gets one reply, which is true, and none stays pending.
+/// Checks that each request gets one correct reply, and that no request stays pending.
 fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, &Request)]) {
     let ((state, event), process) = (how, client.net.process(1));
     if state == State::Follower {
-        // Its reads wait for the leader.
+        // Stop the follower, because its reads would wait forever for the silent leader.
         let outside = &mut Outside::claim("operator");
         process.node.stop(outside, Stopped::Shutdown);
         work(&process);
@@ -400,7 +402,7 @@ fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, 
     let replies = (sent.iter()).flat_map(|sent| codec::decode_client_reply(&sent.bytes, CLUSTER));
     let replies = Vec::from_iter(replies.map(|(_, reply)| reply));
     for (xid, request) in asked {
-        // A refusal may be followed by a reply that names another leader.
+        // A request may get several `NotLeader` replies, because the node reports leader changes.
         let is_final = |reply: &&ClientReply| !matches!(reply.outcome, Outcome::NotLeader { .. });
         let own = Vec::from_iter(replies.iter().filter(|reply| reply.xid == *xid));
         let finals = own.iter().copied().filter(is_final).count();
@@ -412,7 +414,8 @@ fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, 
         );
     }
     assert!(is_answered(&process), "a request gets no answer");
-    // A stopped transport receives nothing, and the timer ends a transfer without an ack.
+    // Expect no reply in two cases: the transport has stopped, or the timer has made the node
+    // abandon a fragmented reply before the client could acknowledge it.
     let is_lost = |request: &Request| event == TIMER && request.name == "long reply";
     let answered = asked
         .iter()
@@ -431,7 +434,8 @@ fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, 
             "{} gets {outcome:?}",
             request.name
         );
-        // A refused copy proves nothing about the first one.
+        // Skip this check if a request was sent twice and refused, because the other copy may still
+        // have run.
         if asked[0].0 != asked[asked.len() - 1].0 || asked.len() == 1 || !is_refusal {
             check_effect(world, &process, &(request.ask)(0), &outcome);
         }
@@ -452,7 +456,8 @@ fn is_answered(process: &Process) -> bool {
     })
 }
 
-/// A command has run if it has a reply, and not if it was refused. A chunk is a whole backup.
+/// Checks that a command was applied if it succeeded, and not if it was refused. A backup chunk
+/// must verify as a complete backup, because the backups here fit into one chunk.
 fn check_effect(world: &World, process: &Process, ask: &AnyAsk, outcome: &Outcome) {
     match (ask, outcome) {
         (_, Outcome::Undecided) => {}

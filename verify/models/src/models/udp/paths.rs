@@ -31,7 +31,8 @@ pub(crate) const MODELS: &[Model] = &[
 
 const ABANDONED: &str = "a transfer is abandoned before the first reply";
 
-/// The first attempt may be given up before any answer arrives. A leader then repeats the message.
+/// Sends a fragmented message at an RTT of 1.5 or 3 s. The transport may abandon it before the
+/// first reply arrives, so the model resends the message, as a Raft leader would.
 fn distant_paths(world: &World) {
     const STEP: Duration = Duration::from_millis(250);
     world.explore();

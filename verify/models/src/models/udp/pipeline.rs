@@ -23,13 +23,15 @@ pub(crate) const MODELS: &[Model] = &[Model {
 
 const REPEATED: &str = "the leader repeats entries";
 
-/// Half a round trip: long enough for a pipeline, and so short that the pace delays nothing.
+/// The one-way latency. It is high enough to enable pipelining, but so low that pacing delays no
+/// fragment.
 pub(super) const ONE_WAY: Duration = Duration::from_micros(2500);
 
 /// The index of the last entry.
 const LAST: u64 = 4;
 
-/// Two nodes that have measured their distance with entry 1.
+/// Creates two nodes with a latency of `ONE_WAY`, and sends entry 1 so that node 1 measures the
+/// RTT.
 pub(super) fn distant_pair(world: &World) -> Network {
     let mut net = Network::pair(world, false);
     net.bursts = true;
@@ -41,7 +43,7 @@ pub(super) fn distant_pair(world: &World) -> Network {
     net
 }
 
-/// Lets the datagrams in flight arrive, but not their replies.
+/// Advances time by `ONE_WAY`, and delivers the datagrams in flight. Their replies stay in flight.
 pub(super) fn cross(net: &mut Network, mut after_each: impl FnMut(&mut Network)) {
     let count = net.in_flight.len();
     net.pass(ONE_WAY);
@@ -51,12 +53,13 @@ pub(super) fn cross(net: &mut Network, mut after_each: impl FnMut(&mut Network))
     }
 }
 
-/// The log of node 2, which outlasts its restarts.
+/// A minimal model of node 2's Raft log, which survives restarts.
 struct Follower {
     last: u64,
-    /// Whether it has refused an entry, and the leader has not yet reacted.
+    /// True if the follower has rejected an entry, and the leader has not yet resent the gap.
     has_conflict: bool,
-    /// The transports of both nodes, and the messages that it has handled since its latest start.
+    /// `transports` is kept to detect a restart of either node. `handled` counts the messages that
+    /// the follower has processed since it last started.
     transports: [Arc<UdpTransport>; 2],
     handled: usize,
 }
@@ -77,7 +80,7 @@ impl Follower {
 
     fn append(&mut self, net: &Network) {
         let [leader, own] = std::mem::replace(&mut self.transports, transports(net));
-        // A restarted leader has lost its queue, and compares the logs anew.
+        // A restarted leader has lost its send queue, and resends whatever the follower lacks.
         self.has_conflict |= !Arc::ptr_eq(&leader, &self.transports[0]);
         if !Arc::ptr_eq(&own, &self.transports[1]) {
             self.handled = 0;
@@ -98,7 +101,8 @@ fn send_from(net: &mut Network, first: u64) {
     }
 }
 
-/// The leader repeats entries only after a conflict, which reaches it before or after the acks.
+/// Sends pipelined entries with up to two faults. The leader resends entries only when the follower
+/// rejects one. That rejection may reach the leader before or after the transport's acks.
 fn pipeline(world: &World) {
     world.explore();
     let mut net = distant_pair(world);
@@ -130,7 +134,8 @@ fn pipeline(world: &World) {
         let sent = net.process(1).udp.counters().sent;
         assert_eq!(sent, LAST, "each message is counted once");
     } else {
-        // The log shows that all have arrived in order, although refused ones came before.
+        // Skip the network's check of the delivery order, which rejected and resent entries would
+        // fail. The follower's log has already shown that all entries were appended in order.
         net.owed.clear();
     }
     net.finish();

@@ -33,15 +33,16 @@ pub(super) const CLUSTER: u64 = 7;
 pub(super) const KEY: &str = "the-first-key-of-the-models-00001";
 pub(super) const RECEIVE_BUFFER: usize = 96 << 10;
 
-/// The documented length of the longest command and answer.
+/// The documented maximum size of a command or a reply, in bytes.
 pub(super) const LONGEST: usize = 16 << 20;
 
-/// An address for documentation (RFC 5737). No model opens a socket.
+/// The address of host number `host`, in the range reserved for documentation (RFC 5737). No model
+/// opens a real socket.
 pub(super) fn address(host: u64) -> SocketAddr {
     ([192, 0, 2, host as u8], 4000).into()
 }
 
-/// Node `id` of nodes 1 and 2.
+/// The transport configuration of node `id`, in a cluster of nodes 1 and 2.
 pub(super) fn config(id: u64, has_key: bool) -> UdpConfig {
     let mut config = UdpConfig::new(NodeId(id), CLUSTER, address(id));
     config.peers = [1, 2].map(|id| (NodeId(id), address(id))).into();
@@ -49,7 +50,8 @@ pub(super) fn config(id: u64, has_key: bool) -> UdpConfig {
     config
 }
 
-/// With the longest datagrams and a large buffer. Only such a node accepts long commands.
+/// Sets the maximum datagram size and a large receive buffer. In these models, only a node with
+/// this configuration accepts commands that exceed a datagram.
 pub(super) fn wide(mut config: UdpConfig) -> UdpConfig {
     (config.max_datagram, config.receive_buffer) = (MAX_DATAGRAM, Some(4 << 20));
     config
@@ -69,65 +71,69 @@ pub(super) enum Port {
     Closed,
     Silent,
     Unreachable,
-    /// A process, and the number of elections that it has won, if its release reports that.
+    /// A process replies with the number of elections that it has won, or with `None` if its
+    /// release does not report that number.
     Open(Option<u64>),
 }
 
-/// The inputs and outputs of a process. The checker does not see them.
+/// The inputs, outputs and fault settings of a process. Loom does not see accesses to them.
 #[derive(Default)]
 pub(super) struct Record {
     pub(super) arrived: VecDeque<Datagram>,
     pub(super) sent: Vec<Datagram>,
     pub(super) delivered: Vec<Message>,
     pub(super) applied: Vec<Bytes>,
-    /// How often the node has asked about a process, and the addresses that were probed.
+    /// How often the node has requested a failure detector check, and which addresses were probed.
     pub(super) checks: usize,
     pub(super) probed: Vec<SocketAddr>,
     pub(super) port: Port,
-    /// The TCP port that the probed process names, and what a connection finds there.
+    /// The TCP probe port that the probed process advertises, and the state of that port.
     pub(super) probe_port: Option<u16>,
     pub(super) tcp: Port,
-    /// The time until a probe has its result. Each open probe has a clone of the other value.
+    /// `round_trip` is how long a probe takes. Each open probe holds a clone of `open_probes`, so
+    /// the reference count shows how many are open.
     pub(super) round_trip: Duration,
     pub(super) open_probes: Arc<()>,
-    /// The addresses of every host name, and the key file. The calls fail without them.
+    /// The result of every DNS lookup, and the key file's contents. `None` makes the lookup or the
+    /// read fail.
     pub(super) host: Option<Vec<SocketAddr>>,
     pub(super) key_file: Option<String>,
-    /// Whether receiving waits for the datagram of a stop, or fails. By default it times out.
+    /// By default, receiving from an empty socket times out. With `blocks`, it waits for the
+    /// wake-up datagram that `stop` sends. With `fails`, it returns a network error.
     pub(super) blocks: bool,
     pub(super) fails: bool,
-    /// Whether the system refuses to send.
+    /// Whether every send on the socket fails.
     pub(super) refuses: bool,
     /// Whether half of the send buffer is in use.
     pub(super) is_congested: bool,
     /// How often `is_congested` may still change. The search tries a change at every poll.
     pub(super) congestion_changes: u8,
-    /// Whether one send may still fail. The search tries that at every send.
+    /// Whether one send failure may still be injected. The search tries it at every send.
     pub(super) may_refuse: bool,
     /// The datagrams whose send has failed.
     pub(super) refused: Vec<Datagram>,
     /// How many DNS lookups have failed, and how often the key file was read.
     pub(super) failed_lookups: usize,
     pub(super) key_reads: usize,
-    /// Whether the messages of the node go to the transport.
+    /// Whether the node's outgoing Raft messages are passed to the transport, instead of dropped.
     pub(super) replies: bool,
     pub(super) has_stopped: bool,
     has_write: bool,
     pub(super) has_apply_work: bool,
-    /// When the threads of the node have work, and whether it leads.
+    /// When each of the node's threads next has work, and whether the node is the leader.
     pub(super) due: Due,
     pub(super) leads: bool,
     random: u64,
 }
 
-/// Everything around a process.
+/// The fake socket and system calls of a process.
 struct Fake {
     world: World,
     config: UdpConfig,
     record: Mutex<Record>,
-    /// That of the transport.
+    /// The transport's clock.
     clock: Clock,
-    /// Whether the socket has sent a datagram to itself.
+    /// Whether the socket has sent itself the empty datagram that wakes a blocked receiver.
     is_woken: sync::Mutex<bool>,
     woken: sync::Condvar,
 }
@@ -140,7 +146,8 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// One of nodes 1 to `members`. Each process of an execution needs another `seed`.
+    /// Creates a process in a cluster of nodes 1 to `members`. `seed` must differ for each process
+    /// in an execution.
     pub(super) fn new(world: &World, config: UdpConfig, members: u64, seed: u64) -> Process {
         let mut node = Config::new(config.id.0, 1..=members);
         (node.election_timeout_min, node.election_timeout_max) = (TIMEOUT, TIMEOUT);
@@ -155,7 +162,7 @@ impl Process {
         )
     }
 
-    /// The same with this clock for the transport, and these settings and storage for the node.
+    /// Like `new`, but the caller supplies the transport's clock and the node's config and storage.
     pub(super) fn assemble(
         world: &World,
         (config, clock): (UdpConfig, Clock),
@@ -193,7 +200,8 @@ impl Process {
         Inbox::new(self.node.clone())
     }
 
-    /// Lets the start barrier hold both locks, and begins the diagram.
+    /// Ends the setup. Registers the transport's and the node's locks with the barrier that starts
+    /// the model's threads together, and clears the counterexample diagram.
     pub(super) fn register_locks(&self) {
         let run = &self.fake.world.run;
         run.register_lock(self.udp.clone());
@@ -201,8 +209,8 @@ impl Process {
         run.forget();
     }
 
-    /// The time until the sender wakes, and whether the queues are empty. No thread of the
-    /// transport may be in the middle of a turn.
+    /// Returns the time until the sender thread's next deadline, and whether the send queues are
+    /// empty. Call this only while no transport thread is in the middle of a loop iteration.
     pub(super) fn due(&self) -> (Duration, bool) {
         let (monitor, outside) = (self.udp.monitor(), &mut Outside::claim("time"));
         let (wait, is_idle, is_sending) = monitor.enter(outside, "read the timer", |state| {
@@ -226,20 +234,21 @@ impl Process {
         monitor.tick(&mut Outside::claim("time"), monitor.clock().now() + by);
     }
 
-    /// Takes a turn of the disk thread, if that has work.
+    /// Runs one iteration of the disk thread if it has work. Returns whether it ran.
     pub(super) fn write(&self) -> bool {
         let has_write = self.record().has_write;
         has_write && self.node.disk_turn(&mut Outside::claim("disk")).is_ok()
     }
 
-    /// The same for the apply thread.
+    /// Runs one iteration of the apply thread if it has work. Returns whether it ran.
     pub(super) fn apply(&self) -> bool {
         let has_work = self.record().has_apply_work;
         has_work && self.node.apply_turn(&mut Outside::claim("apply")).is_ok()
     }
 }
 
-/// The result of a command or a read.
+/// The fake state machine's reply to a command or a read: the input repeated three times, unless
+/// the input comes from `asking_for`.
 pub(super) fn answer(question: &[u8]) -> Bytes {
     match question
         .strip_prefix(b"length: ")
@@ -250,7 +259,7 @@ pub(super) fn answer(question: &[u8]) -> Bytes {
     }
 }
 
-/// A command or a question whose result has this length.
+/// Builds a command or a read query whose reply has `length` bytes.
 pub(super) fn asking_for(length: usize) -> Bytes {
     [*b"length: ", (length as u64).to_be_bytes()]
         .concat()
@@ -440,7 +449,8 @@ impl Observer<NodeState> for Fake {
     }
 }
 
-/// The transport as the node sees it. Most models send in place of the node.
+/// Connects the node to the UDP transport. By default it drops the node's messages, because most
+/// models call the transport's `send` themselves.
 struct Wire(Arc<Fake>, Arc<UdpTransport>);
 
 impl Transport for Wire {

@@ -131,7 +131,7 @@ const REUSED: &[Fault] = &[AddressReused(Other), AddressReused(Anonymous)];
 const IN_OUTAGE: &[Fault] = &[AddressReusedInOutage(Other)];
 const RENAMED: &[Fault] = &[NameChanges(None), NameChanges(Some(Other))];
 
-/// A client that lists these nodes.
+/// A client configuration with the addresses of the nodes `ids`.
 fn listing(ids: &[u64]) -> ClientConfig {
     ClientConfig::new(CLUSTER, ids.iter().map(|id| (NodeId(*id), address(*id))))
 }
@@ -174,7 +174,8 @@ fn failover(world: &World) {
         let faults = world.choose([STOPS, OF_A_DATAGRAM, &[NodesIsolated]]);
         return write_and_read(caller, &[faults]);
     }
-    // The client learns the members, and outlives the only node that it lists.
+    // The first call tells the client about the other members, so it can fail over when its only
+    // configured node stops.
     caller.write(1);
     write_and_read(caller, &[STOPS, &[Lost]]);
 }
@@ -193,7 +194,8 @@ fn fragments(world: &World) {
 fn long_answers(world: &World) {
     let mut caller = Caller::new(three_nodes(world), listing(&[1, 2, 3]));
     caller.write(1);
-    // A client that has measured its reads soon leaves a late node.
+    // Let the client measure the read latency first, so that it quickly tries a second node when a
+    // reply is late.
     (0..12).for_each(|_| caller.read());
     let (delay, faults) = world.choose([
         (Duration::ZERO, &[LeaderStops(Silent), Held][..]),
@@ -207,8 +209,8 @@ fn long_answers(world: &World) {
     caller.finish();
 }
 
-/// A client is killed after any round trip of its call. The next client gets its port and makes the
-/// same kind of call, so their requests have the same numbers.
+/// A client is killed after any round trip of its call. The next client reuses the port and makes
+/// the same kind of call, so both clients use the same request IDs.
 fn same_port(world: &World) {
     const STALE: &[Fault] = &[
         StaleReplies { is_reversed: false },
@@ -228,13 +230,15 @@ fn same_port(world: &World) {
     client.keys = node.keys.clone();
     let site = Site::new(world, &[if is_wide { wide(node) } else { node }]);
     let mut caller = Caller::new(site, client.clone());
-    // The last choice lets the call finish. A ticket takes one more round trip.
+    // Choose how many round trips the first client completes; the maximum lets its call finish.
+    // With a key, fetching the replay protection ticket takes one more round trip.
     let round_trips = round_trips + u32::from(has_key);
     let completed = world.choose(0..=round_trips);
     let lifetime = LATENCY * (2 * completed + 1);
     let call = if is_read { Client::read } else { Client::call };
     caller.run_earlier_client(client, lifetime, length, call);
-    // The node is still serving an unfinished call. A finished call can only leave duplicates.
+    // If the first call is unfinished, the node sends stale datagrams by itself. If the call has
+    // finished, they can only be network duplicates, so inject those.
     if completed == round_trips {
         caller.allow(&[STALE]);
     }
@@ -250,16 +254,19 @@ fn other_cluster(world: &World) {
     let (listed, faults) = world.choose([(3, REUSED), (3, IN_OUTAGE), (1, REUSED)]);
     let mut caller = Caller::new(three_nodes(world), listing(&[listed]));
     if listed == 1 {
-        // Its cluster still has a leader, so the client refuses even a listed address.
+        // The first call binds the client to its cluster. While that cluster has a leader, the
+        // client must refuse another cluster, even at its only configured address.
         caller.write(1);
         if world.choose([false, true]) {
-            // A request for that address alone shows nothing about the other nodes.
+            // A snapshot request goes only to node 1. If another cluster answers there, the client
+            // must not conclude that its own cluster is gone.
             caller.allow(&[faults]);
             caller.snapshot(1);
             return caller.finish();
         }
         if world.choose([false, true]) {
-            // Each loss lets it ask that address again. The time between them is no absence.
+            // After each lost datagram, the client tries the reused address again. The idle time
+            // between calls must not count as time during which its own cluster was unreachable.
             for faults in [faults, &[Lost], &[Lost]] {
                 caller.allow(&[faults]);
                 caller.write(1);
@@ -271,7 +278,8 @@ fn other_cluster(world: &World) {
     write_and_read(caller, &[faults]);
 }
 
-/// A client that has made two calls through a service, whose name takes this time to resolve.
+/// Creates a client that reaches the cluster only through a proxy (the *service*), and makes two
+/// calls. Resolving the proxy's host name takes `lookup_time`.
 fn behind_a_service(world: &World, lookup_time: Duration) -> Caller {
     let mut site = Site::new(world, &[1, 2, 3].map(|id| wide(config(id, false))));
     site.service = Some(address(SERVICES[0]));

@@ -37,11 +37,12 @@ const MEMORY: usize = 64 << 20;
 const SOURCES: u16 = 1024;
 const IDLE: Duration = Duration::from_secs(5);
 
-/// The memory that a fragment may take besides its bytes.
+/// The memory overhead that the receiver counts for each out-of-order fragment, in bytes.
 const BESIDE: usize = 64;
 
 fn orders(world: &World) {
-    // A transfer, the next one of its process, and one of another process.
+    // Transfer IDs: two consecutive ones from one process, and one from another process. The upper
+    // 32 bits identify the process.
     const TRANSFERS: [u64; 3] = [(2 << 32) + 1, (2 << 32) + 2, (1 << 32) + 1];
     world.explore();
     let (mut node, message) = (Single::new(world, config(2, false)), [entry(1, 1, 600)]);
@@ -96,7 +97,8 @@ fn limits(world: &World) {
     match world.choose(["memory", "sources", "ack"]) {
         "memory" => fill_memory(&mut node, id),
         "sources" => {
-            // The transfers from the first two ports are complete.
+            // The first two senders' messages have only one fragment. They complete immediately,
+            // and so do not count against the limit of `SOURCES`.
             for port in 0..SOURCES + 3 {
                 let first = fragment(1, &short[..if port < 2 { 256 } else { 600 }], 256, 0);
                 let ack = node.fragment(source(id, port), first);
@@ -130,12 +132,12 @@ fn limits(world: &World) {
     world.reached(CHECKED);
 }
 
-/// Senders fill the memory one after the other, with ever shorter messages that lack their end. The
-/// one that began first is the last to continue.
+/// Fills the reassembly memory with incomplete messages from many senders, using ever smaller
+/// fragments. Then checks that the oldest transfer can still continue.
 fn fill_memory(node: &mut Single, id: u64) {
     const SIZE: usize = 60_000;
     let content = vec![0; 16 << 20];
-    // The first sender has not the lowest address.
+    // Assign ports in descending order, so that the oldest sender is not also the first by address.
     let mut send = |port: u16, length: usize, size: usize, index: usize| {
         let fragment = fragment(1, &content[..length], size as u16, index as u32);
         let is_stored = node.fragment(source(id, 999 - port), fragment).is_some();

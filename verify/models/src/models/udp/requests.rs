@@ -78,7 +78,7 @@ fn refusals_of_other(world: &World, role: &str) {
         }
         client.net.send(&[removal]);
         client.net.settle();
-        // In a later term, it knows no leader.
+        // Move the removed node to a later term, in which it knows no leader to redirect to.
         let (read, index) = (1, None);
         let later = message(2, 1, 2, Body::ReadIndexReply { read, index });
         client.net.send(&[later]);
@@ -91,7 +91,8 @@ fn refusals_of_other(world: &World, role: &str) {
     }
     for ask in asks {
         use AnyAsk::{Change, ForceChange, Move};
-        // A stopped node ends a change like one that was open at the stop.
+        // A stopped node answers a new membership change with `Undecided`, just as it answers a
+        // change that was pending when it stopped.
         let is_change = matches!(ask, Change(_) | ForceChange(_) | Move { .. });
         let expected = if role == "stopped" && is_change {
             &Outcome::Undecided
@@ -111,7 +112,7 @@ fn refusals_of_other(world: &World, role: &str) {
     client.finish(&[]);
 }
 
-/// Node 2 is added, and never replies.
+/// Checks the requests that a leader refuses. The model adds a node 2 that never replies.
 fn refusals_of_leader(world: &World) {
     let (mut client, session) = Client::of_leader(world, config(1, false));
     let (node, outside) = (client.net.process(1).node, &mut Outside::caller());
@@ -142,7 +143,8 @@ fn refusals_of_leader(world: &World) {
         other => panic!("a risky request gets {other:?}"),
     };
     can_be_forced(client.ask(10, &AnyAsk::Change(Change::Promote(TWO))));
-    // From now on, nothing is committed.
+    // Once the silent node 2 is promoted by force, nothing can commit, so these requests stay
+    // pending.
     let (read, text) = (AnyAsk::Read(bytes(1, 1)), bytes(1, 10));
     let open = [
         AnyAsk::ForceChange(Change::Promote(TWO)),
@@ -176,7 +178,9 @@ fn refusals_of_leader(world: &World) {
     client.finish(&[]);
 }
 
-/// The source address of the requests may be forged. Or a client has missed the handshakes.
+/// Checks that a client that never answers a handshake gets no fragments, because its source
+/// address could be forged. It may just have lost the handshakes, so it must be served once it does
+/// answer.
 fn silent_client(world: &World) {
     let (mut client, session) = Client::of_leader(world, config(1, false));
     world.explore();
@@ -205,7 +209,8 @@ fn silent_client(world: &World) {
             .drain(..)
             .map(|datagram| datagram.bytes.len()),
     );
-    // A query has a short answer of its own.
+    // Each request triggers one datagram. Each leader query gets a small reply of its own, and also
+    // triggers another handshake if a fragmented reply is waiting.
     let handshakes = copies + queries * usize::from(answer(&question).len() > SAFE_DATAGRAM);
     assert!(
         sent.len() == handshakes + queries && sent.iter().all(|length| *length <= SAFE_DATAGRAM),
@@ -257,7 +262,8 @@ fn limits(world: &World) {
             }
         }
         "replies" => {
-            // No client acknowledges. Eight replies fit, and a client may replace its own.
+            // No client sends acks, so the replies stay in memory, where only eight fit. The ninth
+            // client gets `Busy`, but the first can still replace its own pending reply.
             let long = read(LONGEST - 100);
             for (port, xid) in (1..=9).chain([1]).zip(10..) {
                 client.address.set_port(port);
@@ -270,7 +276,8 @@ fn limits(world: &World) {
             assert!(client.call(read(LONG)) == value(LONG), "the memory is free");
         }
         "clients" => {
-            // A unit test of the transport reaches the limit of these clients.
+            // The node remembers which clients have completed a handshake. Forty stay below the
+            // limit on such clients, which a unit test of the transport covers.
             let new = (1..=40).map(|port| (port, true));
             for (port, has_handshake) in new.chain([(1, false), (2, false)]) {
                 client.address.set_port(port);

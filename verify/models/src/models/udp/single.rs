@@ -10,26 +10,27 @@ use super::network::Peer;
 use super::process::{CLUSTER, Datagram, Process, address};
 use crate::world::World;
 
-/// The id of a sender, or 0 for a client, and its address.
+/// A sender's node ID (0 for a client) and its address.
 pub(super) type Source = (u64, SocketAddr);
 
-/// Node 2.
+/// A single process, which runs node 2.
 pub(super) struct Single {
     pub(super) peer: Peer,
-    /// The memory of incomplete messages after the latest datagram.
+    /// The bytes held for partly reassembled messages after the latest datagram.
     pub(super) memory: usize,
 }
 
 impl Single {
     pub(super) fn new(world: &World, config: UdpConfig) -> Single {
         let mut peer = Peer::new(Process::new(world, config, 2, 1));
-        // With keys, the first turn asks the other nodes for tickets.
+        // With keys, the receiver's first iteration requests tickets from the peers. Discard these
+        // requests, so that the model sees only responses to its own datagrams.
         peer.receive();
         peer.process.record().sent.clear();
         Single { peer, memory: 0 }
     }
 
-    /// Returns the datagrams that the process sends in response.
+    /// Delivers a datagram, and returns the datagrams that the process sends in response.
     pub(super) fn receive(&mut self, from: SocketAddr, bytes: &[u8]) -> Vec<Datagram> {
         let (to, bytes) = (address(2), bytes.into());
         let datagram = Datagram { from, to, bytes };
@@ -38,8 +39,8 @@ impl Single {
         std::mem::take(&mut self.peer.process.record().sent)
     }
 
-    /// Returns the ack of this fragment: the first missing position, the later positions that have
-    /// arrived, and the highest number.
+    /// Delivers a fragment, and returns its ack, if any: the first missing index, the later indexes
+    /// that have arrived, and the highest sequence number seen.
     pub(super) fn fragment(
         &mut self,
         (id, from): Source,
@@ -64,7 +65,7 @@ impl Single {
     }
 }
 
-/// A datagram to node 2.
+/// Encodes `part` as a datagram from node `from` to node 2.
 pub(super) fn encode_part(from: u64, part: &Part<'_>) -> Vec<u8> {
     let mut buffer = vec![0; MAX_DATAGRAM];
     let bytes = part.encode(&mut buffer, CLUSTER, NodeId(from), NodeId(2));
@@ -77,7 +78,7 @@ pub(super) fn encode_message(message: &Message) -> Vec<u8> {
     bytes.expect("it fits").into()
 }
 
-/// The part of `content` at this position.
+/// Splits `content` into fragments of `size` bytes, and returns the one at `index`.
 pub(super) fn fragment(transfer: u64, content: &[u8], size: u16, index: u32) -> Fragment<&[u8]> {
     let bytes = content.chunks(size.into()).nth(index as usize);
     Fragment {

@@ -38,14 +38,15 @@ const PEERS: u64 = 8192;
 const WAITING: u8 = 64;
 const PERIOD: u64 = 60_000;
 
-/// The process that receives.
+/// The process ID of the receiver.
 const NODE: u64 = 1;
 
 fn address(process: u64) -> SocketAddr {
     (Ipv4Addr::new(192, 0, 2, 1), process as u16).into()
 }
 
-/// Delivers a question and its answer. Returns the datagrams that have waited for it.
+/// Delivers a ticket request (`question`) to `node`, and the reply to `from`. Returns the first
+/// byte of each datagram that was waiting for the ticket.
 fn answer(now: Time, question: Header, from: &mut Tickets, node: &mut Tickets) -> Vec<u8> {
     let asked = node.incoming(now, address(question.from.process), question, &[]);
     let (answer, number) = asked.answer.expect("a question is answered");
@@ -54,7 +55,7 @@ fn answer(now: Time, question: Header, from: &mut Tickets, node: &mut Tickets) -
     Vec::from_iter(answered.waiting.iter().map(|(datagram, _)| datagram[0]))
 }
 
-/// The header of the next datagram to the node, after a question if that is needed.
+/// Returns the header of the next datagram from `from` to `node`. Fetches a ticket first if needed.
 fn next(now: Time, from: &mut Tickets, node: &mut Tickets) -> Header {
     let header = from.outgoing(now, address(NODE), &[0]);
     if header.kind == Kind::Datagram {
@@ -91,7 +92,8 @@ fn window(world: &World) {
     world.reached(CHECKED);
 }
 
-/// Two processes begin, and one of them continues after a pause. Then many others arrive.
+/// Tests the limit on remembered senders. Two processes send a datagram, and only one of them sends
+/// again after a pause. New senders then fill or overflow the receiver's table.
 fn table(world: &World) {
     world.explore();
     let pause = world.choose([0, PERIOD, 2 * PERIOD]);
@@ -143,7 +145,8 @@ fn waits(world: &World) {
             let questions = (0..count).map(|n| sender.outgoing(at(0), address(NODE), &[n]));
             let question = Vec::from_iter(questions)[usize::from(count) - 1];
             let latest = count.saturating_sub(WAITING)..count;
-            // The answer to its own question is never too late.
+            // Waiting datagrams expire after a second, except the one that triggered the ticket
+            // request that is being answered.
             let latest = latest.filter(|n| delay < 1000 || *n == count - 1);
             assert_eq!(
                 answer(at(delay), question, &mut sender, &mut node),

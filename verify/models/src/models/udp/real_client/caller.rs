@@ -19,11 +19,12 @@ use crate::models::udp::process::{address, answer};
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 
-/// A call needs at most this time with a leader that it can reach, plus as long as it has waited
-/// for that.
+/// How long a call may take once a leader is reachable. If faults blocked the call for a time `t`,
+/// the total limit is `RECOVERY + 2 × t`, to allow for the client's backoff.
 const RECOVERY: Duration = Duration::from_millis(350);
 
-/// Per fragment, a call sends at most this many datagrams, and one more in each such time.
+/// Traffic limits as `(base, interval)`: a call may use `base + duration / interval` datagrams per
+/// request fragment. `LOOKUPS` limits a call's DNS lookups with the same formula.
 const DATAGRAMS: (u32, Duration) = (24, Duration::from_millis(30));
 const LOOKUPS: (u32, Duration) = (1, Duration::from_millis(50));
 
@@ -32,19 +33,21 @@ pub(super) const IN_DOUBT: &str = "a command runs although its call fails";
 pub(super) const EXPIRES: &str = "a session expires";
 pub(super) const TWO_SENDERS: &str = "two running nodes begin a long answer";
 
-/// The first byte of each command and question is the number of its call.
+/// Makes calls with the production client, and checks them. Calls are numbered, and each command or
+/// query starts with its call's number, so that it can be recognised in logs and replies.
 pub(super) struct Caller {
     client: Client,
     system: FakeSystem,
     number: u8,
-    /// The commands that must have run, and those that must not run.
+    /// The numbers of the commands that succeeded, and of those whose error says they did not run.
     done: Vec<u8>,
     denied: Vec<u8>,
-    /// When the latest call ended, if it was a command that has succeeded.
+    /// When the previous call ended, if it was a successful command. The client then knew the
+    /// leader.
     settled: Option<Time>,
 }
 
-/// All clients have the same address and port.
+/// Creates a production client on the fake system. All clients get the same address and port.
 fn new_client(system: &FakeSystem, config: ClientConfig, seed: u64) -> Client {
     let surroundings = ClientSystem {
         socket: Box::new(system.clone()),
@@ -79,7 +82,8 @@ impl Caller {
         call: fn(&mut Client, Bytes) -> Result<Bytes, ClientError>,
     ) {
         self.number += 1;
-        // The timeout only returns control. The socket discards whatever the client sends then.
+        // Use the timeout to make the call return when the client is killed. From then on, the fake
+        // socket discards everything that this client sends.
         (config.timeout, config.patience) = (lifetime, PATIENCE);
         let end = self.now() + lifetime;
         self.system.state().site.killed_at = Some(end);
@@ -91,7 +95,7 @@ impl Caller {
         site.arrived.clear();
     }
 
-    /// From now on, one fault of each of these lists may happen.
+    /// From now on, allows at most one fault from each list in `budget`.
     pub(super) fn allow(&self, budget: &[&'static [Fault]]) {
         self.system.state().site.budget = budget.into();
     }
@@ -117,7 +121,7 @@ impl Caller {
         self.check_logs();
     }
 
-    /// The nodes receive the requests of this time at its end, as in an overload.
+    /// Simulates overloaded nodes, by holding back all client requests until `time` has passed.
     pub(super) fn delay_requests(&mut self, time: Duration) {
         let site = &mut self.system.state().site;
         site.requests_wait_until = site.now() + time;
@@ -128,7 +132,8 @@ impl Caller {
         self.ask(1);
     }
 
-    /// Reads a long answer. Each further sender may add a few windows: here, half of the answer.
+    /// Makes a read with a large, fragmented reply. Several nodes may start to send that reply, but
+    /// only one running node may send more than half of it (a few send windows).
     pub(super) fn read_long(&mut self) {
         self.system.state().site.fragment_bytes.clear();
         self.settled = None;
@@ -151,7 +156,7 @@ impl Caller {
         );
     }
 
-    /// Reads with a question of this length.
+    /// Makes a read with a query of `length` bytes, and checks the reply.
     pub(super) fn ask(&mut self, length: usize) {
         let reply = match self.call(length, Client::read).1 {
             Ok(reply) => reply,
@@ -172,7 +177,8 @@ impl Caller {
         self.check(!self.done.iter().any(is_missed), "a read misses a command");
     }
 
-    /// Makes a request for this node alone. It fails if the node has lost its address.
+    /// Requests a snapshot from `node`. No other node can serve this request, so it fails if
+    /// another cluster has taken over the node's address.
     pub(super) fn snapshot(&mut self, node: u64) {
         self.system.state().usage = Usage::default();
         let is_taken = self.client.snapshot(node).is_ok();
@@ -182,7 +188,8 @@ impl Caller {
         self.settled = None;
     }
 
-    /// Makes further calls without new faults, and lets the late and the held datagrams arrive.
+    /// Ends the model with one or two more commands, without new faults. Meanwhile, any delayed
+    /// datagrams arrive, and must do no harm.
     pub(super) fn finish(mut self) {
         self.allow(&[]);
         self.write(1);
@@ -202,7 +209,7 @@ impl Caller {
         world.reached(CHECKED);
     }
 
-    /// Makes a call, and checks its time, its cost and the reason of its failure.
+    /// Makes a call, and checks its duration, its network traffic, and that any error is justified.
     fn call(
         &mut self,
         length: usize,
@@ -250,11 +257,12 @@ impl Caller {
         drop(state);
         let is_settled = self.settled.take().is_some_and(|since| calm_from <= since);
         let limit = |(first, pause): (u32, Duration)| first + taken.div_duration_f32(pause) as u32;
-        // A client that knows the leader sends its request, and may ask for the members.
+        // A client that knows the leader needs at most two datagrams: the request, and a query for
+        // the member list.
         let datagrams = if is_settled && length < LONG {
             2
         } else {
-            // The answer begins anew if its sender stops.
+            // Allow acks for two copies of a large reply, which starts over if its sender stops.
             let transfers = if length == ASKS_FOR_LONG { 2 } else { 0 };
             let acks = transfers * PADDING.div_ceil(SAFE_DATAGRAM);
             limit(DATAGRAMS) * length.div_ceil(SAFE_DATAGRAM) as u32 + acks as u32
@@ -294,7 +302,7 @@ impl Caller {
         );
     }
 
-    /// The logs of these clusters, one after the other.
+    /// The concatenated logs of the given clusters.
     fn log(&self, owners: impl IntoIterator<Item = Owner>) -> Vec<u8> {
         let site = &self.system.state().site;
         owners.into_iter().flat_map(|it| site.log(it)).collect()

@@ -11,20 +11,22 @@ use super::site::{Event, LATENCY, Site};
 use crate::models::udp::network::CLIENT;
 use crate::models::udp::process::{CLUSTER, Datagram, address};
 
-/// A late datagram arrives after a repetition, and a replayed one during the next request.
+/// The delays of `Fault::Late` and `Fault::Replayed`. A late datagram arrives after the client has
+/// retried, and a replayed duplicate arrives during the client's next request.
 const LATE: Duration = Duration::from_millis(160);
 const REPLAY: Duration = Duration::from_micros(2500);
 
 /// The time within which the nodes elect a leader.
 const ELECTION: Duration = Duration::from_millis(220);
 
-/// How long a client waits for its own cluster before it moves, as documented.
+/// The documented time for which a client waits for its own cluster before it switches to a new
+/// one.
 const ABSENCE: Duration = Duration::from_millis(500);
 
-/// In an outage, a search returns to an address after at most three timeouts of this length.
+/// The client's retry timeout during an outage. It tries each address again within `3 × RETRY`.
 const RETRY: Duration = Duration::from_millis(240);
 
-/// The hosts of the service before and after a change of its name.
+/// The host numbers of the proxy (`Site::service`) before and after `Fault::NameChanges`.
 pub(super) const SERVICES: [u64; 2] = [50, 51];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,37 +34,42 @@ pub(super) enum Fault {
     Lost,
     Late,
     Replayed,
-    /// It arrives when the next call has ended.
+    /// The datagram is held back until the call after the current one has ended.
     Held,
-    /// Before it, everything that was sent to an earlier client on the same port arrives again.
+    /// Just before this datagram, the client receives duplicates of everything that was sent to an
+    /// earlier client on the same port.
     StaleReplies {
         is_reversed: bool,
     },
-    /// These four last for longer than a call.
+    /// This fault and the next three are outages that last longer than a call's timeout.
     SendsFail,
     RequestsLost,
     RepliesLost,
     PortsClosed,
-    /// For as long, no node reaches another one. They answer the client that they have no leader.
+    /// The nodes cannot reach each other for longer than a call's timeout. They still answer the
+    /// client, but know no leader.
     NodesIsolated,
     /// The datagram is lost, and the cluster ends the client's session.
     SessionEnds,
     /// The leader stops, and the datagram is lost.
     LeaderStops(State),
-    /// It stops after it has passed a request on to its followers.
+    /// The leader stops slightly later, after it has sent the client's command to its followers.
     LeaderStopsSoon(State),
     /// Another cluster takes the address of node 1.
     AddressReused(Owner),
-    /// The same, with [`Fault::PortsClosed`].
+    /// `AddressReused` and [`Fault::PortsClosed`] at the same time.
     AddressReusedInOutage(Owner),
-    /// The service moves. Another cluster may take its former address.
+    /// The proxy's host name resolves to a new address. The given cluster, if any, takes over the
+    /// old address.
     NameChanges(Option<Owner>),
-    /// All nodes end, and a cluster with a new identity starts at the address of node 2.
+    /// Simulates restoring a backup: all nodes are killed, and a cluster with a new identity starts
+    /// at node 2's address.
     Restore,
 }
 
 impl Fault {
-    /// Lets it happen. Returns for how long it may keep a correct client from an answer.
+    /// Injects this fault as `datagram` is sent. Returns how long the fault may prevent a correct
+    /// client from getting a reply.
     pub(super) fn strike(self, site: &mut Site, datagram: Datagram) -> Duration {
         if let Fault::StaleReplies { is_reversed } = self {
             let mut stale = site.for_earlier_client.clone();
@@ -85,7 +92,8 @@ impl Fault {
         if self == Fault::Held {
             site.held.push((site.ended_calls + 2, datagram));
         }
-        // It may hit the first sign of a restored cluster, with which the client's wait begins.
+        // After a restore, this fault may hit the new cluster's first reply. The client's `ABSENCE`
+        // wait then starts only when it next tries that address, so allow extra time.
         let follows_restore = matches!(site.faults[..], [(_, Fault::Restore), _]);
         let wait = follows_restore.then_some(3 * RETRY + ABSENCE);
         self.change(site) + wait.unwrap_or_default()
@@ -122,7 +130,7 @@ impl Fault {
                 if let Some(owner) = owner {
                     site.start_at(owner, address(SERVICES[0]));
                 }
-                // The client begins a lookup when a reply is late.
+                // The client resolves the name again only once a reply is overdue.
                 LATE + site.lookup_time
             }
             Fault::Restore => {

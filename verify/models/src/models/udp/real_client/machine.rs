@@ -16,17 +16,17 @@ use crate::models::udp::network::{LONG, Peer};
 use crate::models::udp::process::{Datagram, Process};
 use crate::world::{HEARTBEAT, Loops, TIMEOUT, World};
 
-/// More turns than any event causes.
+/// A node that runs this many loop iterations without time passing is considered stuck.
 const MAX_TURNS: usize = 200;
 
-/// A question of this length gets an answer with so many zeros at its end.
+/// A read query of `ASKS_FOR_LONG` bytes gets a large reply, which ends with `PADDING` zeros.
 pub(super) const ASKS_FOR_LONG: usize = 2;
 pub(super) const PADDING: usize = 24_000;
 
-/// A question of this length gets an answer that just exceeds a datagram of the default size.
+/// A read query of this length gets a reply that just exceeds the default datagram size.
 pub(super) const ASKS_FOR_MEDIUM: usize = 3;
 
-/// The number of zeros at the end of the answer to a question of this length.
+/// The number of zeros that pad the reply to a read query of `question` bytes.
 pub(super) fn padding(question: usize) -> usize {
     match question {
         ASKS_FOR_LONG => PADDING,
@@ -35,21 +35,22 @@ pub(super) fn padding(question: usize) -> usize {
     }
 }
 
-/// The cluster of a node. All have the same cluster number.
+/// The cluster to which a node belongs; `Own` is the client's. All clusters are configured with the
+/// same cluster number, so that number cannot tell them apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     Own,
-    /// It replaces the own one.
+    /// A cluster that replaces the client's cluster, as after restoring a backup.
     Restored,
     Other,
-    /// Another one, whose storage has no identity.
+    /// An unrelated cluster like `Other`, but its storage provides no identity.
     Anonymous,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Runs,
-    /// Its port is closed.
+    /// The process has exited, so senders are told that its port is closed.
     Killed,
     Silent,
 }
@@ -57,15 +58,18 @@ pub(super) enum State {
 pub(super) struct Machine {
     pub(super) owner: Owner,
     pub(super) state: State,
-    /// When one of its threads has work.
+    /// The next time at which a thread of the node or its transport has work.
     pub(super) due: Time,
     peer: Peer,
     loops: Loops,
 }
 
 impl Machine {
-    /// Node 1 has the shortest election timeout. A read returns the question, the owner and the
-    /// [log](Machine::log).
+    /// Starts a node. Election timeouts grow with the node ID, so node 1 is elected first.
+    ///
+    /// The node answers a read with the query's first byte, its `owner` and its
+    /// [log](Machine::log), so that the caller can check where the reply came from and whether it
+    /// is current.
     pub(super) fn start(world: &World, clock: &Clock, owner: Owner, udp: UdpConfig) -> Machine {
         let (id, ids) = (udp.id.0, 1..=udp.peers.len() as u64);
         let (seed, timeout) = (10 * owner as u64 + id, TIMEOUT * (id as u32 + 1) / 2);
@@ -86,7 +90,7 @@ impl Machine {
         process.udp = Arc::new((*process.udp).clone().with_reader(reader));
         let members = Members::voting(ids.map(NodeId));
         process.udp.members_changed(&Outside::caller(), &members);
-        // The first section shows when its threads have work.
+        // Enter one critical section, so that the observer records when each thread has work.
         process.node.status(&mut Outside::caller());
         Machine {
             owner,
@@ -101,7 +105,8 @@ impl Machine {
         self.peer.process.config().listen
     }
 
-    /// Moves the clock that all machines share. No thread sleeps, so none must be woken.
+    /// Advances the clock that all machines share. The other machines need no wake-up, because they
+    /// have no sleeping threads.
     pub(super) fn set_clock(&self, to: Time) {
         let monitor = self.peer.process.udp.monitor();
         monitor.tick(&mut Outside::claim("time"), to);
@@ -111,7 +116,7 @@ impl Machine {
         self.state == State::Runs && self.peer.process.record().leads
     }
 
-    /// The first byte of each command that it has applied.
+    /// The first byte (the call's number) of each command that this node has applied.
     pub(super) fn log(&self) -> Vec<u8> {
         log(&self.peer.process)
     }
@@ -122,7 +127,8 @@ impl Machine {
         self.due = Time::ZERO;
     }
 
-    /// Takes the turns that are due, and returns what they have sent.
+    /// Runs all work of the node and its transport that is due at `now`. Returns the datagrams
+    /// sent.
     pub(super) fn work(&mut self, now: Time) -> Vec<Datagram> {
         let Peer {
             process, sender, ..
@@ -148,7 +154,7 @@ fn log(process: &Process) -> Vec<u8> {
     Vec::from_iter(process.record().applied.iter().map(|command| command[0]))
 }
 
-/// A storage in memory with the number of a data folder.
+/// An in-memory storage that can report a data directory ID, as `DiskStorage` does.
 struct Folder(Option<StorageId>, MemoryStorage);
 
 impl Storage for Folder {

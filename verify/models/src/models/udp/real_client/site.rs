@@ -14,10 +14,10 @@ use crate::models::udp::network::CLIENT;
 use crate::models::udp::process::{CLUSTER, Datagram, address, config};
 use crate::world::World;
 
-/// The time that each datagram takes.
+/// The one-way latency of every datagram.
 pub(super) const LATENCY: Duration = Duration::from_millis(1);
 
-/// The host from which a service forwards the datagrams of the client.
+/// The host number that the nodes see as the source of client datagrams forwarded by the proxy.
 const PROXY: u64 = 99;
 
 pub(super) enum Event {
@@ -25,57 +25,60 @@ pub(super) enum Event {
     Stop(usize, State),
 }
 
-/// Until when the client is cut off in each way.
+/// The time at which each kind of client outage ends.
 #[derive(Default)]
 pub(super) struct Outages {
     pub(super) requests: Time,
-    /// Its socket returns an error for every datagram.
+    /// Until this time, every send on the client's socket returns an error.
     pub(super) sends: Time,
     pub(super) replies: Time,
-    /// The ports of its own cluster and of the service are closed.
+    /// Until this time, the client finds the ports of its own cluster and of the proxy closed.
     pub(super) ports: Time,
 }
 
 pub(super) struct Site {
     pub(super) world: World,
     pub(super) clock: Clock,
-    /// A later machine takes the address of an earlier one.
+    /// The nodes of all clusters. If two have the same address, the later one gets its datagrams.
     pub(super) machines: Vec<Machine>,
-    /// In the order of their times.
+    /// The scheduled events, earliest first.
     events: VecDeque<(Time, Event)>,
-    /// The datagrams that arrive when this many calls have ended.
+    /// Datagrams that are held back, each with the value of `ended_calls` at which it is released.
     pub(super) held: Vec<(u8, Datagram)>,
     pub(super) ended_calls: u8,
-    /// When the client's process is killed, if another client is going to get its port.
+    /// The time at which the current client is killed. Set only while running an earlier client
+    /// whose port the client under test will reuse.
     pub(super) killed_at: Option<Time>,
-    /// Everything that the nodes have sent to that earlier client.
+    /// Every datagram that the nodes sent to the earlier client on the same port.
     pub(super) for_earlier_client: Vec<Datagram>,
-    /// An address that leads to the leader, and to which every name resolves. With it, a firewall
-    /// hides the members from the client.
+    /// The address of a proxy that forwards to the leader. If set, every host name resolves to it,
+    /// and a firewall keeps the client from reaching the nodes directly.
     pub(super) service: Option<SocketAddr>,
     pub(super) lookup_time: Duration,
     pub(super) outages: Outages,
-    /// Until then, the datagrams between the nodes are lost.
+    /// Until this time, all datagrams between nodes are dropped.
     pub(super) isolated_until: Time,
     /// No node receives a datagram of the client before this time.
     pub(super) requests_wait_until: Time,
-    /// The bytes of long answers that each node has sent to the client.
+    /// How many bytes of fragmented replies each node has sent to the client.
     pub(super) fragment_bytes: BTreeMap<SocketAddr, usize>,
-    /// One fault of each of these lists may still happen, at any datagram of or for the client.
+    /// The faults that may still be injected: one from each list, at any datagram to or from the
+    /// client.
     pub(super) budget: Vec<&'static [Fault]>,
     pub(super) faults: Vec<(Time, Fault)>,
-    /// From then on, the client can reach a leader, and no datagram suffers a fault.
+    /// The time at which all faults so far have worn off, so that the client can reach a leader.
     pub(super) calm_from: Time,
     /// The session of the latest command, and whether a fault has ended a session.
     pub(super) session: Option<u64>,
     pub(super) has_ended_session: bool,
-    /// What the client's socket has yet to report.
+    /// The datagrams and "port closed" errors that are waiting in the client's socket.
     pub(super) arrived: VecDeque<Datagram>,
     pub(super) closed_ports: VecDeque<SocketAddr>,
 }
 
 impl Site {
-    /// A cluster of these nodes, which node 1 leads. A single node has no identity yet.
+    /// Starts a cluster of `nodes`, and runs it until node 1 leads. A single-node cluster is
+    /// returned right after its election, before it has a cluster identity.
     pub(super) fn new(world: &World, nodes: &[UdpConfig]) -> Site {
         let mut site = Site {
             world: world.clone(),
@@ -126,7 +129,7 @@ impl Site {
         self.clock.now()
     }
 
-    /// The machine that leads the own cluster.
+    /// The index in `machines` of the leader of the client's own cluster.
     pub(super) fn leader(&self) -> Option<usize> {
         let leads = |machine: &Machine| machine.owner == Owner::Own && machine.leads();
         self.machines.iter().position(leads)
@@ -183,7 +186,7 @@ impl Site {
                     Event::Stop(at, state) => self.machines[at].state = state,
                 }
             } else if now < until {
-                // The diagram shows only the latest moment.
+                // Keep the counterexample diagram short, by clearing it whenever time advances.
                 self.world.run.forget();
                 self.machines[0].set_clock(until.min(work).min(event));
             } else {
@@ -196,7 +199,7 @@ impl Site {
         self.machines.iter().rposition(|it| it.address() == address)
     }
 
-    /// Sends a datagram of a node. Those for a node of another cluster are lost.
+    /// Routes a datagram from a node of cluster `owner`. Datagrams between clusters are dropped.
     fn send_from(&mut self, owner: Owner, mut datagram: Datagram) {
         if let Some(service) = self.service.filter(|_| datagram.to == address(PROXY)) {
             (datagram.from, datagram.to) = (service, address(CLIENT));
@@ -220,7 +223,8 @@ impl Site {
         }
     }
 
-    /// A reply shows what a cluster has processed, even if the client ignores it.
+    /// Asserts that the client has not used the wrong cluster. This inspects replies as they are
+    /// sent, because they reveal what a cluster has processed even if the client ignores them.
     fn check_reply(&self, owner: Owner, datagram: &Datagram) {
         let Ok((_, reply)) = codec::decode_client_reply(&datagram.bytes, CLUSTER) else {
             return;
@@ -239,7 +243,8 @@ impl Site {
         }
     }
 
-    /// Sends a datagram of or for the client, with each fault that may still happen.
+    /// Sends a datagram to or from the client. Unless an outage is in progress, the search also
+    /// tries each fault that is left in the budget.
     pub(super) fn transmit(&mut self, datagram: Datagram) {
         let Outages {
             requests,

@@ -15,7 +15,7 @@ use super::site::Site;
 use crate::models::udp::network::CLIENT;
 use crate::models::udp::process::{CLUSTER, Datagram, RECEIVE_BUFFER, address};
 
-/// More system calls than any call of a client makes.
+/// A client call that makes this many system calls is considered stuck.
 const MAX_SYSTEM_CALLS: u32 = 1000;
 
 pub(super) const NOT_SENT: &str = "a send of the client fails";
@@ -35,7 +35,7 @@ pub(super) struct Usage {
 pub(super) struct SystemState {
     pub(super) site: Site,
     pub(super) usage: Usage,
-    /// The lookup that runs, and when it ends.
+    /// The DNS lookup in progress, and the time at which it completes.
     lookup: Option<(NodeAddress, Time)>,
 }
 
@@ -68,7 +68,8 @@ impl FakeSystem {
     }
 }
 
-/// The goal that a client reaches by reading this datagram, which was sent to an earlier client.
+/// Classifies a datagram that was meant for an earlier client on the same port. Returns the goal
+/// (reachability assertion) to mark when the current client reads it.
 fn goal_of_stale(datagram: &[u8]) -> Option<&'static str> {
     if codec::decode_client_reply(datagram, CLUSTER).is_ok() {
         return Some(STALE_REPLY);
@@ -83,7 +84,7 @@ fn goal_of_stale(datagram: &[u8]) -> Option<&'static str> {
 
 impl Datagrams for FakeSystem {
     fn send(&self, bytes: &[u8], to: SocketAddr, _: Option<IpAddr>) -> io::Result<()> {
-        // A client also sends when a failed check drops it.
+        // Dropping a client can send a datagram. Ignore it while a failed assertion is unwinding.
         if std::thread::panicking() {
             return Ok(());
         }
