@@ -58,7 +58,7 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// Longer than a disk may take, and than the time between two checks of the files.
+/// A time at which a pending write counts as hung, and the periodic check for lost files is due.
 const LATER: Time = Time::from_millis(2000);
 
 fn replaced(world: &World) {
@@ -67,7 +67,7 @@ fn replaced(world: &World) {
     let outside = &mut Outside::claim("caller");
     save_snapshot(&node, outside);
     files.damage_up_to(1);
-    // Node 3 has an empty log, which the leader's log no longer continues.
+    // Node 3 reports an empty log. The leader's log is compacted, so it must send a snapshot.
     node.receive(outside, world.acknowledged(3, 1, 1, 0));
 
     world.thread_with(&node, "transfer", |_, node, outside| {
@@ -112,7 +112,8 @@ fn hung_write(world: &World) {
     let node = world.follower(NodeSpec::new(1, 3).hard_state(1, None));
     let outside = &mut Outside::claim("receiver");
     node.receive(outside, world.append((2, 1, 1), at(0, 0), vec![noop(1)], 0));
-    // Past the election deadline, the leader thread has no other timer.
+    // Move past the election deadline, so that the only timer left for the leader thread is the one
+    // that detects a hung write.
     node.monitor().tick(outside, Time::from_millis(500));
     world.thread_with(&node, "disk", |_, node, outside| {
         _ = node.disk_turn(outside)
@@ -132,7 +133,8 @@ fn hung_files(world: &World) {
     let node = world.leader(with_files(&SnapshotFiles::default()), 1);
     let outside = &mut Outside::claim("caller");
     let blocks = world.choose([false, true]);
-    // The callbacks share a turn, which begins at 2 s. A leader waits 1.3 s for one of them.
+    // The apply thread starts running the callbacks at 2 s, and counts as blocked if a single one
+    // takes over 1.3 s. Either two callbacks take 1 s each, or one callback blocks for 2 s.
     for &(command, ends) in [("a", 3000), ("b", 4000)].iter().skip(blocks.into()) {
         let own = node.clone();
         let callback = Responder::call(move |outside: &Outside, _| {
@@ -166,7 +168,7 @@ fn hung_files(world: &World) {
     });
 }
 
-/// A reply of node 3 to the first heartbeat, with this durable index.
+/// Node 3's reply to the first heartbeat. It reports that its log is durable up to `index`.
 fn reply(world: &World, index: u64) -> Message {
     let mut message = world.acknowledged(3, 1, 1, index);
     if let Body::AppendReply { beat, .. } = &mut message.body {
@@ -179,7 +181,7 @@ fn removal(world: &World) {
     let node = world.leader(NodeSpec::new(1, 3).instant(), 1);
     let outside = &mut Outside::claim("receiver");
     node.receive(outside, world.acknowledged(2, 1, 1, 1));
-    // Node 3 has answered the heartbeat, and still writes the entry.
+    // Node 3 has answered the heartbeat, but has not finished writing entry 1.
     node.receive(outside, reply(world, 0));
     world.receive(&node, "receiver", [reply(world, 1)]);
     world.thread_with(&node, "caller", |world, node, outside| {

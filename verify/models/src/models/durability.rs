@@ -155,7 +155,7 @@ fn candidacy_crash(world: &World) {
     let node = world.node(NodeSpec::new(1, 3));
     node.monitor().tick(&mut Outside::claim("time"), DEADLINE);
     world.thread_with(&node, "election", |_, node, outside| {
-        // This turn sends the requests. No node replies.
+        // This iteration of the election loop sends the vote requests. No node replies.
         let _ = node.election_turn(outside, None);
     });
     world.thread_with(&node, "crash", |world, _, outside| {
@@ -165,7 +165,7 @@ fn candidacy_crash(world: &World) {
         world.reached(match world.vote_of(1, 1) {
             Some(NodeId(3)) => "the vote was given to 3",
             Some(NodeId(1)) => "its requests had been sent",
-            // Its vote for itself was durable, but no message had left.
+            // The node's vote for itself was durable, but it crashed before it sent any request.
             _ => "its requests were never sent",
         });
     });
@@ -177,8 +177,8 @@ fn order(world: &World) {
     world.receive(&node, "receiver 3", [request(3, 1, 2)]);
     world.receive(&node, "receiver 4", [request(4, 1, 3)]);
     world.finally_with(|world| {
-        // The world checks that the disk never goes back. This checks that it has the latest
-        // record.
+        // `World` already checks that no write replaces newer state with older state. Also check
+        // that the newest term has reached the disk.
         let term = world.disk(1).hard_state.term;
         assert_eq!(term.0, 3, "the latest term is durable");
         world.reached(match world.writes(1) {
@@ -219,8 +219,8 @@ fn votes_after_restart(
     votes
 }
 
-/// Node 2 leads term 1 and sends two entries after its no-op. Node 3 has only the no-op, and
-/// requests a vote after the crash.
+/// Node 2 leads term 1, and sends its no-op and two commands to node 1, which crashes at any point.
+/// After the restart, node 3, which has only the no-op, requests node 1's vote.
 fn entries_crash(world: &World) {
     let node = world.follower(NodeSpec::new(1, 3).hard_state(1, None));
     let commands = vec![command(1, "a"), command(1, "b")];
@@ -244,7 +244,8 @@ fn entries_crash(world: &World) {
     });
 }
 
-/// Each request arrives twice, at the node that runs on the machine by then.
+/// Node 1 crashes and restarts twice, while two candidates each send their vote request twice. A
+/// request goes to whichever instance of node 1 is running when it arrives.
 fn two_crashes(world: &World) {
     world.node(NodeSpec::new(1, 5));
     for (name, candidate) in [("receiver 2", 2), ("receiver 3", 3)] {
@@ -282,8 +283,9 @@ fn two_crashes(world: &World) {
     });
 }
 
-/// The leader of term 1 sends two entries. The leader of term 3 sends a different second entry.
-/// After the crash node 2, which has the entries of the first leader, requests a vote.
+/// Node 1 gets two entries from the leader of term 1, and a conflicting second entry from the
+/// leader of term 3. It crashes at any point. After the restart, node 2 requests its vote with the
+/// log from term 1.
 fn truncation_crash(world: &World) {
     let node = world.follower(NodeSpec::new(1, 3).hard_state(1, None));
     world.elected(3, 3, 2);
@@ -309,7 +311,9 @@ fn truncation_crash(world: &World) {
     });
 }
 
-/// Node 2 has the entry immediately. Node 3 never gets it, and requests a vote after the crash.
+/// The leader crashes at any point while it commits an entry, which node 2 acknowledges
+/// immediately. Node 3 never gets the entry, and requests the former leader's vote after the
+/// restart.
 fn commit_crash(world: &World) {
     let node = world.settled_leader();
     let is_reported = Arc::new(AtomicBool::new(false));

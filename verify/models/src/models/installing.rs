@@ -93,10 +93,11 @@ pub const WITH_CRASH: &[Model] = &[Model {
     ..INSTALLING
 }];
 
-/// The commands of node 2, each with its index.
+/// The commands in the leader's snapshot, each with its log index.
 type Commands = [(u64, &'static str)];
 
-/// One thread receives three committed entries, and another one a snapshot up to `last`.
+/// Creates a follower with two receiver threads. One delivers three committed entries, and the
+/// other delivers a snapshot up to index `last`.
 fn entries_and_snapshot(world: &World, last: u64, state: &Commands) -> Arc<NodeThreads> {
     let node = world.follower(NodeSpec::new(1, 3).instant_disk());
     let entries = vec![noop(1), command(1, "a"), command(1, "b")];
@@ -122,7 +123,8 @@ fn while_applying(world: &World) {
     });
 }
 
-/// The apply thread, and a caller that waits for a snapshot and reaches the goal of its index.
+/// Adds the apply thread, and a caller that requests a snapshot and waits for it. `goal` maps the
+/// snapshot's last index to the goal that the execution has reached.
 fn take_snapshot(world: &World, node: &Arc<NodeThreads>, goal: fn(u64) -> &'static str) {
     world.thread_with(node, "caller", move |world, node, outside| {
         let taken = await_snapshot(node, outside).and_then(Result::ok);
@@ -132,7 +134,8 @@ fn take_snapshot(world: &World, node: &Arc<NodeThreads>, goal: fn(u64) -> &'stat
     world.node_thread(node, "apply");
 }
 
-/// The leader's snapshot covers as many entries as the log, or more.
+/// A caller requests a snapshot while three entries and the leader's snapshot arrive. The leader's
+/// snapshot covers either exactly these entries, or two more.
 fn all_at_once(world: &World) {
     let state = [(2, "a"), (3, "b"), (4, "c")];
     let (last, state) = world.choose([(3, &state[..2]), (5, &state[..])]);
@@ -166,13 +169,14 @@ fn while_taking(world: &World) {
     world.node_thread(&node, "apply");
 }
 
-/// The disk is slower than the thread that takes the snapshot.
+/// A caller requests a snapshot. The apply thread takes it and the disk thread writes it later, so
+/// the result must wait for the disk thread.
 fn on_request(world: &World) {
     let node = world.follower_with_command(NodeSpec::new(1, 3));
     let outside = &mut Outside::claim("receiver");
     node.apply_turn(outside).expect("it runs");
     world.thread_with(&node, "caller", take_durable_snapshot);
-    // The snapshot is the only write.
+    // One iteration of the disk thread is enough, because the snapshot is the only write.
     world.thread_with(&node, "disk", |_, node, outside| {
         _ = node.disk_turn(outside)
     });
@@ -182,7 +186,8 @@ fn on_request(world: &World) {
 /// A caller requests a snapshot. When the result arrives, the disk must have that snapshot.
 fn take_durable_snapshot(world: &World, node: &NodeThreads, outside: &mut Outside) {
     let ((sender, awaited), there) = (promise(), world.clone());
-    // The callback checks it. Later, the snapshot may exist anyway.
+    // Check the disk inside the callback. By the time the caller wakes up, the write may have
+    // finished, which would hide a result that was reported too early.
     let caller = Responder::call(move |outside, taken: SnapshotTaken| {
         let reported = taken.as_ref().map_or(0, |last| last.index);
         let stored = there.disk(1).snapshot.map_or(0, |stored| stored.last.index);
@@ -202,7 +207,8 @@ fn take_durable_snapshot(world: &World, node: &NodeThreads, outside: &mut Outsid
     node.stop(outside, Stopped::Shutdown);
 }
 
-/// The next leader has committed the entry, and compacted its log.
+/// Node 1 has a pending proposal. The next leader commits that entry and compacts its log, so
+/// node 1 gets a snapshot instead of the entry.
 fn over_a_proposal(world: &World) {
     let node = world.leader(NodeSpec::new(1, 3).instant_disk(), 1);
     let outside = &mut Outside::claim("caller");
@@ -221,8 +227,9 @@ fn over_a_proposal(world: &World) {
     });
 }
 
-/// A follower has two entries. A snapshot of these, or one up to entry 5, arrives, and a caller
-/// requests a snapshot. After the crash, the entries after the leader's snapshot arrive.
+/// A follower with two entries crashes at any point while a caller requests a snapshot and the
+/// leader's snapshot arrives. The leader's snapshot ends at index 2 or 5. After the restart, the
+/// leader sends the entry that follows its snapshot.
 fn crash(world: &World) {
     let node = world.follower_with_command(NodeSpec::new(1, 3).instant_disk());
     let state = [(2, "a"), (4, "b")];
@@ -235,7 +242,7 @@ fn crash(world: &World) {
         let caller = Responder::call(move |_, taken: SnapshotTaken| {
             report.store(taken.map_or(0, |last| last.index), Ordering::Relaxed);
         });
-        // The request may come after the stop. Then the callback is never called.
+        // If the node has already stopped, the request fails and the callback is never called.
         let _ = node.snapshot(outside, caller);
     });
     world.node_thread(&node, "apply");

@@ -32,7 +32,7 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// Stands for node 1, and records the terms of its messages.
+/// A stand-in for node 1 that records the term of each message it receives.
 struct Receiver {
     terms: Mutex<Vec<u64>>,
     changed: Condvar,
@@ -84,7 +84,8 @@ fn network(direct: bool) -> LocalNetwork {
     }
 }
 
-/// The second thread is the receiver or, in a direct network, another sender.
+/// Checks that one sender's messages arrive in order. The sender races with the network's receiver
+/// thread or, with direct delivery, with a second sender.
 fn delivery(world: &World) {
     let direct = world.choose([false, true]);
     let (network, outside) = (network(direct), Outside::claim("caller"));

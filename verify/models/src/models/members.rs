@@ -78,10 +78,10 @@ pub const WIDER: &[Model] = &[Model {
     ..TRANSFER
 }];
 
-/// The leader repeats its request, and then gives up the transfer.
+/// The times at which the leader first retries a leadership transfer, and then gives it up.
 const GIVE_UP: &[Time] = &[ASK_AGAIN, Time::from_millis(210)];
 
-/// A thread that transfers the leadership to this node.
+/// Adds a thread that asks `node` to transfer leadership to node `to`, and checks the result.
 fn transfer(world: &World, node: &Arc<NodeThreads>, name: &'static str, to: NodeId) {
     world.thread_with(node, name, move |world, node, outside| {
         world.reached(match node.transfer(outside, to) {
@@ -100,8 +100,8 @@ fn transfer(world: &World, node: &Arc<NodeThreads>, name: &'static str, to: Node
     });
 }
 
-/// Node 2 has all entries, so it gets the request immediately, and node 3 elects it. Or node 2
-/// elects node 3.
+/// A leadership transfer to node 2 races with a proposal. Node 2 is up to date, so it is told to
+/// campaign immediately. The next election is won either by node 2 or by node 3.
 fn transfer_with_a_proposal(world: &World) {
     let node = world.leader(NodeSpec::new(1, 3).wire(Wire::Answered).instant(), 1);
     let next = world.choose([2, 3]);
@@ -119,8 +119,8 @@ fn transfer_with_a_proposal(world: &World) {
     world.finally_with(World::assert_all_decided);
 }
 
-/// One caller transfers the leadership to node 2, another one to node 3. One of these nodes elects
-/// the other, or none is elected.
+/// Two callers transfer leadership concurrently, one to node 2 and one to node 3. Either target may
+/// win the next election, or both transfers time out.
 fn two_transfers(world: &World) {
     let node = world.leader(NodeSpec::new(1, 3).wire(Wire::Answered).instant(), 1);
     transfer(world, &node, "caller a", NodeId(2));
@@ -158,8 +158,8 @@ fn failed_transfer(world: &World) {
     world.pass_time_and_stop(&node, GIVE_UP);
 }
 
-/// Node 1 leads nodes 2 and 3. Node 4 is a learner without contact so far, and a caller promotes
-/// it.
+/// Creates a leader of three voters, and a caller that promotes the learner, node 4. The learner's
+/// first acknowledgement arrives concurrently.
 fn promotion(world: &World) -> Arc<NodeThreads> {
     let node = world.leader(NodeSpec::new(1, 3).instant(), 1);
     let outside = &mut Outside::claim("caller");
@@ -187,14 +187,14 @@ fn promotion(world: &World) -> Arc<NodeThreads> {
 }
 
 fn failed_promotion(world: &World) {
-    /// Later than any caller waits.
+    /// A time by which every caller's timeout has expired.
     const TOO_LATE: Time = Time::from_millis(2000);
     let node = promotion(world);
     world.elected(3, 2, 2);
     world.receive(&node, "receiver", [heartbeat(3, 1, 2)]);
     world.thread_with(&node, "time", |_, node, outside| {
         node.monitor().tick(outside, TOO_LATE);
-        // The section of the leader thread, which ends the waits whose time is up.
+        // Run the leader thread's periodic tick (`upkeep`) here, to time out the waiting callers.
         let work = node.monitor().enter(outside, "send heartbeats", |section| {
             section.upkeep(TOO_LATE);
             section.take_messages()

@@ -31,7 +31,7 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// A chunk with the byte at `offset` of the snapshot that `whole` carries.
+/// Cuts the InstallSnapshot message `whole` down to a chunk that holds only the byte at `offset`.
 fn one_byte(world: &World, whole: &Message, offset: usize) -> Message {
     let mut message = whole.clone();
     if let Body::InstallSnapshot { chunk, .. } = &mut message.body {
@@ -41,7 +41,8 @@ fn one_byte(world: &World, whole: &Message, offset: usize) -> Message {
     world.assume_sent(message)
 }
 
-/// The fake store fails the model if a chunk continues a part that was discarded.
+/// A follower's own snapshot makes a partly received snapshot obsolete while another chunk arrives.
+/// The fake snapshot store panics if that chunk is written after the partial file was discarded.
 fn obsolete_part(world: &World) {
     let (files, mut open) = (SnapshotFiles::default(), OpenSnapshots::default());
     let node = world.follower(with_files(&files));

@@ -99,7 +99,7 @@ pub const WIDER: &[Model] = &[Model {
     ..PROPOSING
 }];
 
-/// A thread that proposes and waits for the result.
+/// Adds a thread that proposes `command` and waits for the result.
 fn proposer(world: &World, node: &Arc<NodeThreads>, name: &'static str, command: &'static str) {
     world.thread_with(node, name, move |world, node, outside| {
         if world.propose_and_wait(node, outside, command).is_err() {
@@ -124,7 +124,7 @@ fn deposed(world: &World) {
 
 fn replaced(world: &World) {
     let node = world.leader(NodeSpec::new(1, 3).instant(), 1);
-    // Node 2 has the no-op, and votes for node 3, which has it too.
+    // Commit the no-op of term 1. The next leader, node 3, keeps it but overwrites the proposals.
     let outside = &mut Outside::claim("receiver");
     node.receive(outside, world.acknowledged(2, 1, 1, 1));
     proposer(world, &node, "caller a", "a");
@@ -140,8 +140,8 @@ fn kept(world: &World) {
     let node = world.leader(NodeSpec::new(1, 3).instant(), 1);
     let outside = &mut Outside::claim("receiver");
     node.receive(outside, world.acknowledged(2, 1, 1, 1));
-    // Both were proposed before the threads start, and node 3 has them. One caller waits, the other
-    // has a callback.
+    // Propose two commands before the threads start. The next leader, node 3, has both. The caller
+    // of "a" blocks for its result, whereas "b" uses a callback.
     let (caller, awaited) = Responder::promise();
     let proposed = world.propose_then(&node, outside, "a", caller);
     assert!(proposed.is_ok() && world.propose(&node, outside, "b").is_ok());
@@ -160,7 +160,7 @@ fn kept(world: &World) {
     world.finally_with(World::assert_all_decided);
 }
 
-/// The leader first loses contact to its majority, and then gives up what is still open.
+/// The leader hears from no follower, so it steps down. Later, its pending proposal times out.
 fn given_up(world: &World) {
     let node = world.leader(NodeSpec::new(1, 3).check_quorum().instant(), 1);
     proposer(world, &node, "caller", "a");
@@ -169,7 +169,8 @@ fn given_up(world: &World) {
     world.finally_with(World::assert_all_decided);
 }
 
-/// Proposing, writing and applying each have a thread. The caller waits only for `command`.
+/// Races a proposer with the leader's disk and apply threads. The proposer submits `earlier`, if
+/// given, and then `command`, but waits only for the result of `command`.
 fn own_disk(world: &World, earlier: Option<&'static str>, command: &'static str) {
     let node = world.settled_leader();
     let ack = world.acknowledged(2, 1, 1, 2 + u64::from(earlier.is_some()));
@@ -180,7 +181,7 @@ fn own_disk(world: &World, earlier: Option<&'static str>, command: &'static str)
         let (caller, awaited) = Responder::promise();
         let proposed = world.propose_then(node, outside, command, caller);
         assert!(proposed.is_ok(), "nothing ends the leadership");
-        // The follower is faster than the leader's disk.
+        // The follower's acknowledgement may arrive before the leader's own write has finished.
         node.receive(outside, ack);
         let result = awaited.wait(outside).expect("every proposal is decided");
         assert!(result.is_ok(), "a majority has it: {result:?}");
@@ -198,7 +199,7 @@ fn repeated(world: &World) {
     let open = Payload::Session(SessionRequest::Open { patience }.into());
     let (caller, awaited) = Responder::promise();
     assert!(node.propose(outside, [(open, caller)]).1.is_ok());
-    // The no-op has index 1.
+    // Apply the no-op at index 1, and the entry that opens the session at index 2.
     while node.status(outside).applied_index < 2 {
         node.apply_turn(outside).expect("it runs");
     }

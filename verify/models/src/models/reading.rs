@@ -59,7 +59,8 @@ pub const WIDER: &[Model] = &[Model {
     ..READING
 }];
 
-/// Node 1 leads term 1. At any moment, node 2 elects node 3 in term 2, and `then` runs.
+/// Creates node 1 as the leader of term 1. At any moment, another thread makes node 3 the leader of
+/// term 2 without telling node 1, and calls `then`.
 fn superseded_leader(
     world: &World,
     then: fn(&World, &NodeThreads, &mut Outside),
@@ -73,7 +74,7 @@ fn superseded_leader(
     node
 }
 
-/// A caller reads at that leader.
+/// Makes a linearizable read on node 1. It must fail if term 2 had a leader before the read began.
 fn read(world: &World, node: &NodeThreads, outside: &mut Outside) {
     node.monitor().disturb(outside);
     let is_superseded = world.leader_of(2).is_some();
@@ -84,7 +85,8 @@ fn read(world: &World, node: &NodeThreads, outside: &mut Outside) {
     }
 }
 
-/// Node 3 commits its no-op. Node 1 learns of it later.
+/// A read on node 1 races with the election of node 3, which commits its no-op before node 1 hears
+/// of the new term.
 fn term_change(world: &World) {
     let node = superseded_leader(world, |world, node, outside| {
         world.committed_elsewhere(2);
@@ -92,11 +94,12 @@ fn term_change(world: &World) {
         node.receive(outside, world.append((3, 1, 2), at(1, 1), vec![noop(2)], 2));
     });
     world.thread_with(&node, "caller", read);
-    // In the new term node 1 sends the read to node 3, which does not answer.
+    // As a follower, node 1 asks node 3 for a read index and gets no reply. Only a stop ends that
+    // wait.
     world.pass_time_and_stop(&node, &[]);
 }
 
-/// One caller reads. Another one proposes and reads the result.
+/// While the leader is replaced, one caller reads, and another proposes a command and then reads.
 fn with_a_proposal(world: &World) {
     let node = superseded_leader(world, |world, node, outside| {
         node.receive(outside, world.assume_sent(heartbeat(3, 1, 2)));
@@ -111,7 +114,8 @@ fn with_a_proposal(world: &World) {
     world.pass_time_and_stop(&node, &[]);
 }
 
-/// Node 1 learns of term 2 later, and gets a read index from node 3.
+/// `confirm_leadership` on node 1 races with the election of node 3. Node 3 then sends node 1 a
+/// read index, which would serve an ordinary read but must not confirm node 1's leadership.
 fn confirmation(world: &World) {
     let threads = superseded_leader(world, |world, node, outside| {
         world.note("the other side", "node 3 leads term 2");
@@ -148,7 +152,8 @@ fn first_entry(world: &World) {
     world.elected(2, 1, 3);
     world.committed_elsewhere(1);
     let disk = NodeSpec::new(1, 3).stored(1, vec![command(1, "a")]);
-    // No message from node 1 arrives until the threads start.
+    // Cut the link during the election, so that the no-op is still uncommitted when the threads
+    // start.
     world.cut(1, 2);
     let node = world.leader(disk.wire(Wire::Answered).instant(), 2);
     world.mend();

@@ -62,7 +62,7 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// The disk thread, and a thread that inspects the disk at any moment and stops the node.
+/// Adds the disk thread, and a thread that calls `inspect` at any moment and then stops the node.
 fn write_and_inspect(world: &World, node: &Arc<NodeThreads>, inspect: fn(&World)) {
     world.node_thread(node, "disk");
     world.thread_with(node, "time", move |world, node, outside| {
@@ -74,14 +74,14 @@ fn write_and_inspect(world: &World, node: &Arc<NodeThreads>, inspect: fn(&World)
 
 /// The leader of term 1 sends two entries. The leader of term 3 sends a different second entry.
 fn truncation(world: &World) {
-    // The thread that learns of a new term writes it immediately. So the term is durable, and the
-    // entries wait for the disk thread.
+    // Start with term 1 already on disk. Otherwise the receiving thread would write the new term
+    // and the entries immediately, instead of leaving the entries to the disk thread.
     let node = world.follower(NodeSpec::new(1, 3).hard_state(1, None));
     world.elected(3, 3, 2);
     let first = world.append((2, 1, 1), at(0, 0), vec![noop(1), command(1, "a")], 0);
     let second = world.append((3, 1, 3), at(1, 1), vec![noop(3)], 0);
     node.receive(&mut Outside::claim("receiver"), first);
-    // The node knows the term, and writes it, before the entry arrives.
+    // Send a heartbeat first, so that term 3 is written separately from the conflicting entry.
     let heartbeat = world.append((3, 1, 3), at(1, 1), Vec::new(), 0);
     world.receive(&node, "receiver", [heartbeat, second]);
     write_and_inspect(world, &node, |world| match world.writes(1) {
@@ -92,8 +92,8 @@ fn truncation(world: &World) {
     world.disturb(&node, 1);
 }
 
-/// The leaders of terms 1, 2 and 3. The second one removes an entry, and the third one, which got
-/// it from the first, restores it.
+/// The leader of term 1 sends an entry. While the follower writes it, the leader of term 2
+/// overwrites it, and the leader of term 3 sends the original entry again.
 fn restored(world: &World) {
     let node = world.node(NodeSpec::new(1, 5).hard_state(1, None));
     for (leader, term) in [(2, 1), (3, 2), (4, 3)] {
@@ -113,7 +113,8 @@ fn restored(world: &World) {
     });
 }
 
-/// The disk thread writes entries. The thread that gives a vote writes the vote.
+/// Two threads compete for the disk: the disk thread writes entries, while a receiving thread
+/// grants a vote and writes that vote itself.
 fn shared_disk(world: &World) {
     let node = world.follower(NodeSpec::new(1, 3).hard_state(1, None));
     let entries = world.append((2, 1, 1), at(0, 0), vec![noop(1)], 0);
@@ -129,7 +130,8 @@ fn shared_disk(world: &World) {
 
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// A follower whose apply thread pauses. A thread receives the committed command "b", at index 3.
+/// Creates a follower whose apply thread is pausing between two batches. Adds a thread that
+/// delivers the committed command "b" at index 3.
 fn pausing_follower(world: &World) -> Arc<NodeThreads> {
     let node = world.follower(NodeSpec::new(1, 3).instant_disk());
     let outside = &mut Outside::claim("receiver");
@@ -157,7 +159,8 @@ fn pause_ends(world: &World) {
     world.pass_time(&node, Time::ZERO + PAUSE);
 }
 
-/// The clock stands still, so the pause never ends.
+/// The clock never advances here, so the model deadlocks unless the waiting caller cuts the apply
+/// thread's pause short.
 fn pause_with_a_caller(world: &World) {
     let node = pausing_follower(world);
     world.thread_with(&node, "apply", |_, node, outside| {

@@ -133,8 +133,8 @@ pub const WIDER: &[Model] = &[Model {
     ..SHUTDOWN
 }];
 
-/// Shuts node 1 down. While its handle lives, another node starts on the same disk. Returns the
-/// last index of that one.
+/// Shuts node 1 down, and starts a new instance on the same disk while the old `Node` handle still
+/// exists. Returns the new instance's last log index.
 fn shut_down_and_restart(world: &World, node: &Node) -> u64 {
     assert!(node.shutdown().is_ok());
     world.closed(1);
@@ -156,7 +156,8 @@ fn join_follower(world: &World) {
     shut_down_and_restart(world, &node);
 }
 
-/// All threads of a leader, and a caller that sends a request and then shuts down the node.
+/// Runs a leader with all its threads. A caller begins a proposal or a read, and then shuts it
+/// down.
 fn join_leader(world: &World) {
     let threads = world.settled_leader();
     let node = Node::run(threads.clone()).expect("the model gives threads");
@@ -188,7 +189,7 @@ fn join_leader(world: &World) {
     }
 }
 
-/// These threads of the node, and one that stops it.
+/// Adds the named node threads, and another thread that stops the node.
 fn run_and_stop(world: &World, node: &Arc<NodeThreads>, threads: &[&'static str]) {
     for name in threads {
         world.node_thread(node, name);
@@ -203,7 +204,7 @@ fn candidate(world: &World) {
 }
 
 fn leader(world: &World) {
-    // The only member of its cluster. It elects itself.
+    // The node is the only member of its cluster, so it elects itself.
     let (node, outside) = (world.node(NodeSpec::new(1, 1)), &mut Outside::claim("time"));
     node.monitor().tick(outside, DEADLINE);
     run_election(&node, outside);
@@ -240,8 +241,9 @@ fn watched(world: &World) {
 
 const CALLS: [&str; 4] = ["proposal", "read", "snapshot", "transfer"];
 
-/// A thread for each caller. It makes one of [`CALLS`], and reaches that goal if it learns of the
-/// stop. A proposal has the name of its thread as its command.
+/// Adds a thread for each `(name, call)`, where `call` is one of [`CALLS`]. If the shutdown
+/// interrupts the call, the thread reaches the goal named `call`. A proposal uses `name` as its
+/// command.
 fn callers(world: &World, node: &Arc<NodeThreads>, calls: &[(&'static str, &'static str)]) {
     let has_transfer = calls.iter().any(|&(_, call)| call == "transfer");
     for &(name, call) in calls {
@@ -268,11 +270,12 @@ fn callers(world: &World, node: &Arc<NodeThreads>, calls: &[(&'static str, &'sta
     world.finally_with(World::assert_all_decided);
 }
 
-/// A leader that has something to write, and a caller that waits for a result.
+/// Stops a leader while its disk and apply threads run, and one caller waits for a result.
 fn one_call(world: &World) {
     let call = world.choose(CALLS);
     let node = match call {
-        // If the state has not changed, a snapshot already exists.
+        // Use a leader that has applied an entry. Otherwise there would be no new state to
+        // snapshot, and the call would not wait.
         "snapshot" => world.settled_leader(),
         _ => world.leader(NodeSpec::new(1, 3), 1),
     };

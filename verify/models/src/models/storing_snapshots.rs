@@ -72,7 +72,7 @@ pub(super) fn with_files(files: &SnapshotFiles) -> NodeSpec {
     NodeSpec::new(1, 3).instant_disk().snapshot_files(files)
 }
 
-/// A follower that has applied its first command. Then this caller has requested a snapshot.
+/// Creates a follower that has applied one command, and requests a snapshot on behalf of `caller`.
 fn requested(
     world: &World,
     files: &SnapshotFiles,
@@ -85,13 +85,14 @@ fn requested(
     node
 }
 
-/// A turn of the apply thread. After a request for a snapshot, it freezes the state.
+/// Runs one iteration of the apply thread, which freezes the state if a snapshot has been
+/// requested.
 fn apply(node: &NodeThreads) {
     let outside = &mut Outside::claim("apply");
     node.apply_turn(outside).expect("it runs");
 }
 
-/// A leader applies its no-op, and writes a snapshot of it.
+/// Applies the node's committed entries and saves a snapshot, all on the current thread.
 pub(super) fn save_snapshot(node: &NodeThreads, outside: &mut Outside) {
     node.apply_turn(outside).expect("it runs");
     let (caller, _awaited) = Responder::promise();
@@ -144,7 +145,8 @@ fn without_room(world: &World) {
     world.thread_with(&node, "snapshot", |_, node, outside| {
         (0..2).for_each(|_| node.snapshot_turn(outside).expect("the node runs"));
     });
-    // Loom has no room for a further thread, and the apply thread has nothing to do before.
+    // To save a loom thread, this thread also does the apply thread's work. That work exists only
+    // after the leader thread has ended the pause between snapshot attempts.
     world.thread_with(&node, "leader", |_, node, outside| {
         node.leader_turn(outside).expect("the node runs");
         node.apply_turn(outside).expect("the node runs");
@@ -188,7 +190,7 @@ fn sent(world: &World) {
     let outside = &mut Outside::claim("caller");
     node.receive(outside, world.acknowledged(2, 1, 1, 1));
     save_snapshot(&node, outside);
-    // Node 3 has an empty log, which the leader's log no longer continues.
+    // Node 3 reports an empty log. The leader's log is compacted, so it must send a snapshot.
     node.receive(outside, world.acknowledged(3, 1, 1, 0));
     world.receive(&node, "receiver", [heartbeat(2, 1, 2)]);
     world.node_thread(&node, "transfer");

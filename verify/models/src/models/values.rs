@@ -10,14 +10,14 @@ use biglock::{Entry, Members, Outside, Payload, Position, Snapshot, StateMachine
 
 use crate::harness::{Model, Topic};
 
-/// The defaults of these models: the body enumerates the cases itself.
+/// Defaults for these single-threaded models, each of which enumerates its own test cases.
 const SEQUENTIAL: Model = Model::about(Topic::Sessions, &["section-8-once"]).sequential();
 
 fn run(applier: &mut Applier<impl StateMachine>, job: Job) -> ApplyResult {
     applier.run(&Outside::claim("apply"), job)
 }
 
-/// Applies one entry. `None` if the node would stop.
+/// Applies one entry and returns its reply, or `None` if the entry would stop the node.
 fn apply(
     applier: &mut Applier<impl StateMachine>,
     (first, millis): (u64, u64),

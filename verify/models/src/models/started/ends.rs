@@ -70,10 +70,12 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// More calls than a node makes in `failures`.
+/// Exceeds the number of storage, transport and state machine calls that a node makes in
+/// `failures`.
 const MAX_CALLS: u32 = 32;
 
-/// One thread, because loom cannot switch threads during a panic.
+/// Fails one call to the storage, transport or state machine while API calls are pending. The model
+/// has only one thread, because loom cannot switch threads during a panic.
 fn failures(world: &World) {
     let source = world.choose([Source::Log, Source::Snapshot]);
     let (id, failure) = (
@@ -148,7 +150,7 @@ fn broken(world: &World) {
     cluster.run(script, |cluster| cluster.world.assert_all_decided());
 }
 
-/// Each way to ask a node whether it leads, in the order of the calls.
+/// Asks the node whether it leads, in five different ways. Returns the answers in the order asked.
 fn reports_of_leading(node: &Node) -> [bool; 5] {
     let status = node.status();
     [
@@ -184,7 +186,8 @@ fn reports(world: &World) {
     );
 }
 
-/// A state that is long enough for the snapshot thread to check for a stop in between.
+/// A state machine whose snapshot is so large that the snapshot thread checks for a shutdown
+/// partway through writing it.
 struct LongState(World);
 
 impl StateMachine for LongState {

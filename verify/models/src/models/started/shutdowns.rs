@@ -146,7 +146,8 @@ fn start(cluster: &mut Cluster, thread: &'static str, race: &Race) {
         }
         event
     });
-    // The thread runs up to its first lock, or until it sleeps if it has no work.
+    // Hold the node's lock while spawning, so that the new thread stops at its first lock request.
+    // If the thread has no work, `settle` then lets it run until it sleeps.
     let threads = world.run.engine(NodeId(1)).expect("the cluster has node 1");
     member.node.internals().hold(Box::new(|| {
         set_spawn_filter(Some(thread));

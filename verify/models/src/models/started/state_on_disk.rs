@@ -36,7 +36,8 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// Node 3 gets an entry and its commit index in one message.
+/// Node 3 learns that an entry is committed before it has written the entry. Its apply thread must
+/// wait for the disk thread.
 fn follows_the_log(world: &World) {
     world.state_on_disk(3);
     let mut cluster = Cluster::led(world, 3);
@@ -64,7 +65,8 @@ fn follows_the_log(world: &World) {
     });
 }
 
-/// The command "a" is committed, and the apply thread begins with it.
+/// The apply thread applies the committed command "a", while a caller waits for the reply or reads.
+/// Neither may succeed before the state machine has finished the batch, which can fail.
 fn batch(world: &World) {
     let (fails, reads) = (world.choose([false, true]), world.choose([false, true]));
     world.state_on_disk(1);
@@ -81,7 +83,8 @@ fn batch(world: &World) {
         Loops::default().turn("apply", member.node.internals());
     });
     world.thread("caller", move |_| {
-        // The first step of each thread takes the lock.
+        // The harness requires each thread to begin by taking the node's lock, which this call
+        // does.
         let is_leader = node.is_leader();
         let stopped = if reads {
             node.read_barrier().map_err(|why| match why {
@@ -102,8 +105,9 @@ fn batch(world: &World) {
     });
 }
 
-/// Node 3 catches up until a write of its storage or of its state fails, or with a thread that
-/// never runs. The crash may undo a batch.
+/// Restarts node 3 while it is catching up. Before the restart, either a write of its storage or
+/// state machine fails, or its disk or apply thread is stuck. The on-disk state machine may also
+/// lose its last batch.
 fn restarts(world: &World) {
     let source = world.choose([Source::Log, Source::Snapshot]);
     let failures = (0..7).map(|calls| (Some(calls), None));

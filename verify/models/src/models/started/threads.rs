@@ -42,7 +42,7 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// Adds a thread that takes one turn of this thread of the node.
+/// Adds a model thread that runs one loop iteration of the named node thread.
 pub(super) fn one_turn(world: &World, node: &Arc<Node>, thread: &'static str) {
     let node = node.clone();
     world.thread(thread, move |_| {
@@ -62,15 +62,15 @@ fn commit(world: &World) {
     });
     let there = world.clone();
     world.finally(move || {
-        // The callback is the next work of the apply thread.
+        // The proposal's callback runs in the apply thread's next iteration.
         Loops::default().turn("apply", member.node.internals());
         assert_eq!(there.ran(1, "a"), 1, "the command runs once");
         there.assert_all_decided();
     });
 }
 
-/// Node 3 gets none of the messages for two changes of the members, a command and a new leader.
-/// Then two of them arrive at the same time.
+/// Holds back all messages to node 3 during two membership changes, a command and a leadership
+/// transfer. Then delivers any two of these messages concurrently.
 fn receivers(world: &World) {
     let mut cluster = Cluster::led(world, 3);
     cluster.withheld = Some((NodeId(3), Vec::new()));
@@ -119,7 +119,7 @@ fn receivers(world: &World) {
     );
 }
 
-/// Where the leader has the entries that node 3 lacks.
+/// Whether the lagging node 3 must catch up from the leader's on-disk log or from its snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
     Log,
@@ -135,7 +135,7 @@ pub(super) fn lagging(world: &World, source: Source) -> Cluster {
     })
 }
 
-/// Whether each node that runs has applied all that is committed.
+/// Whether every running node has applied all committed entries.
 pub(super) fn has_caught_up(cluster: &Cluster) -> bool {
     let mut views = cluster.members.iter().map(|member| member.host.view());
     views.all(|view| view.stopped || view.applied == cluster.world.commit_index())
@@ -166,7 +166,8 @@ fn log_reader(world: &World) {
         }
         cluster.settle();
         if event == "new leader" {
-            // Its work may have ended with the term.
+            // Stepping down may have cancelled the transfer thread's work. Stop the node, so that
+            // the thread does not wait forever.
             leader.internals().stop(outside, Stopped::Shutdown);
         }
     };

@@ -48,7 +48,7 @@ fn timeouts(world: &World) {
         let result = match goal {
             "no leader" => node.wait_for_leader(HEARTBEAT).map(drop),
             "no change" => node.wait_for_change(seen, Some(HEARTBEAT)).map(drop),
-            // Its timeout is in the machine's time, which does not pass in a model.
+            // This call's timeout uses the real clock, which a model cannot advance, so pass zero.
             _ => node.wait_for_applied(1, Duration::ZERO),
         };
         let waited = node.internals().monitor().clock().now().since(start);
@@ -64,7 +64,7 @@ fn timeouts(world: &World) {
         let last = Duration::from_nanos(1);
         for by in [HEARTBEAT - last, last] {
             cluster.tick(by);
-            // The leader thread ends the waits whose time has passed.
+            // It is the leader thread that times out waiting callers, even on a follower.
             if cluster.has_work(2, "leader") {
                 cluster.member(2).turn("leader");
             }

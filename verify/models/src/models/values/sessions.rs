@@ -38,10 +38,10 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// What a stored reply costs besides its bytes.
+/// The bytes that each stored reply counts against `MAX_REPLY_BYTES` in addition to its own length.
 const OVERHEAD: u64 = 16;
 
-/// Counts its commands. A command is the length of its reply.
+/// A state machine that counts the commands it applies. Each command encodes its reply's length.
 #[derive(Clone, Default)]
 struct Counter(u64);
 
@@ -84,7 +84,7 @@ fn call(session: u64, sequence: u64, seen: u64, length: u64) -> SessionRequest {
     }
 }
 
-/// The shipped table, and the index and time of its last entry.
+/// The production session table (inside `Applier`), with the last applied entry's index and time.
 #[derive(Clone)]
 struct Replica {
     applier: Applier<Counter>,
@@ -119,7 +119,7 @@ impl Replica {
         Replica { applier, ..*self }
     }
 
-    /// Those of these sessions that are open.
+    /// Returns the sessions among `ids` that are still open.
     fn open_among(&self, ids: impl IntoIterator<Item = u64>) -> Vec<u64> {
         let close = |session| self.clone().handle(0, &SessionRequest::Close { session });
         let is_open = |id: &u64| close(*id) == SessionReply::Closed;
@@ -132,11 +132,11 @@ struct Session {
     used: u64,
     timeout: u64,
     seen: u64,
-    /// The lengths of the replies.
+    /// The length of each stored reply, by sequence number.
     replies: BTreeMap<u64, u64>,
 }
 
-/// The documented rules, without the limits.
+/// A reference implementation of the documented session rules, without the count and size limits.
 #[derive(Clone, Default)]
 struct Reference {
     open: BTreeMap<u64, Session>,
@@ -226,7 +226,8 @@ fn reply_bytes(world: &World) {
     for _ in 1..=5 {
         replica.handle(1, &open(1000));
     }
-    // Confirmed replies and those of a closed session no longer count.
+    // Of these three large replies, only session 1's still counts against the limit. Session 5 is
+    // closed, and session 2 has acknowledged its large reply.
     let large = MAX_REPLY_BYTES / 8 * 5;
     for request in [
         call(5, 1, 1, large),
@@ -258,7 +259,7 @@ fn reply_bytes(world: &World) {
 fn count(world: &World) {
     world.explore();
     let mut replica = Replica::new(StateVersion::LATEST);
-    // The order of expiry is the reverse of that of use.
+    // Make newer sessions expire sooner, to show that eviction goes by last use and not by expiry.
     for number in 1..MAX_SESSIONS as u64 {
         replica.handle(1, &open(1_000_000 - 2 * number));
     }

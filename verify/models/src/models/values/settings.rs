@@ -50,7 +50,7 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// One choice from each of these numbers of options, in all combinations.
+/// Yields every array whose element `i` is in `0..options[i]` (the Cartesian product).
 fn combinations<const N: usize>(options: [u64; N]) -> impl Iterator<Item = [u64; N]> {
     (0..options.iter().product()).map(move |mut rest: u64| {
         options.map(|options| {
@@ -102,7 +102,8 @@ fn configurations(world: &World) {
     }
 }
 
-/// Starts node 1 with these members, or as a joining node. Returns the members that it then has.
+/// Starts node 1 with the members `given`, or as a joining node if that list is empty. Returns the
+/// node's membership after the start.
 fn start(stored: &mut Stored, given: &[u64], max_payload: usize) -> Result<Members, StartError> {
     let mut config = match given {
         [] => Config::joining(1),
@@ -122,7 +123,7 @@ fn starts(world: &World) {
     let lists: [&[u64]; 6] = [&[], &[1], &[1, 2], &[1, 3], &[1, 2, 3], &[1, 2, 4]];
     let (first, given) = (world.choose(lists), world.choose(lists));
     let changes = world.choose([&lists[..0], &lists[2..3], &lists[2..4], &lists[3..5]]);
-    // An earlier release did not store the first members.
+    // Also try a storage from an earlier release, which did not record the initial members.
     let has_founders = world.choose([true, false]);
     let is_bound = world.choose([true, false]);
     world.explore();

@@ -32,7 +32,7 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// A prime number of keys, for a tree with four levels.
+/// Enough keys for a tree with four levels. The number is prime, so any stride visits every key.
 const KEYS: usize = 601;
 
 /// A store, and the map that it must equal.
@@ -69,8 +69,8 @@ impl Compared {
         assert_eq!((store.len(), store.is_empty()), (map.len(), map.is_empty()));
     }
 
-    /// Runs the commands for each key, in the order that `step` gives. States that are frozen in
-    /// between must not change.
+    /// Runs `commands` for every key, visiting the keys with a stride of `step`. Freezes the state
+    /// every 50 keys, and checks that the following commands do not change the frozen copy.
     fn visit(&mut self, step: usize, commands: impl Fn(&str) -> Vec<Command>) {
         let keys = (0..KEYS).map(|number| format!("{:03}", number * step % KEYS));
         for keys in Vec::from_iter(keys).chunks(50) {
@@ -118,12 +118,13 @@ fn grows_and_shrinks(world: &World) {
     assert_eq!(Reply::decode(&reply), Ok(Reply::Malformed));
 }
 
-/// The first of five commands for this key, so that each one meets a missing key.
+/// Picks which of the five commands runs first for `key`. This varies by key, so that each command
+/// is also tested on a key that does not exist yet.
 fn first_command(key: &str) -> usize {
     key.bytes().map(usize::from).sum::<usize>() % 5
 }
 
-/// A state with a session, its reply, and these keys.
+/// Builds a store that contains `keys`, written through one session that still holds the replies.
 fn state(version: StateVersion, keys: &[&str]) -> Applier<KvStore> {
     let mut applier = Applier::new(KvStore::new());
     let patience = Duration::from_secs(1);
