@@ -5,7 +5,8 @@
     reason = "each module only has the items of its replacement"
 )]
 
-/// Declares deprecated modules: the old name, the new path, and items that were renamed as well.
+/// Declares deprecated modules. Each entry gives the old name, the new path, the deprecation note
+/// and, optionally, aliases for items that were also renamed.
 macro_rules! former {
     ($($(#[$cfg:meta])* $old:ident => $($new:ident)::+, $note:literal $({ $($more:item)* })?;)*) => {
         $(

@@ -1,6 +1,6 @@
 //! The program behind `cargo verify`.
 
-// Only `stacks` needs unsafe code; it states the reason.
+// Only the `stacks` module needs unsafe code. Its documentation explains why.
 #![deny(unsafe_code)]
 
 #[cfg(biglock_loom)]

@@ -12,7 +12,8 @@ use biglock_small_loom::{generated, one_node, two_nodes};
 
 use self::recorder::Recorder;
 
-/// A model with the property, the goals and the body of a shared one.
+/// Wraps a model from `biglock_small_loom` as a `Model` for `cargo verify`, with the same property,
+/// goals and body.
 macro_rules! model {
     ($name:literal, $shared:path, $rules:expr $(, threads: $threads:literal)?) => {
         Model {
@@ -61,7 +62,8 @@ pub(crate) const MODELS: &[Model] = &[
     model!("small-raft-campaigns", generated::CAMPAIGNS, ELECTS),
     model!("small-raft-proposals", generated::PROPOSALS, ONE_LOG, threads: 5),
     model!("small-raft-walks", generated::WALKS, ONE_LOG, threads: 1),
-    // `cargo verify small-raft` would select these by a name with that prefix.
+    // These larger models avoid the `small-raft` prefix, so that `cargo verify small-raft` does not
+    // run them.
     Model {
         size: Size::Larger,
         ..model!("wider-small-two-nodes", two_nodes::ELECTION_AND_STOP, ENDS, threads: 5)
@@ -72,8 +74,9 @@ pub(crate) const MODELS: &[Model] = &[
     },
 ];
 
-/// Whether the search of this model stops when all threads sleep. Such a model cannot run on loom's
-/// `Condvar`, which may switch threads after a thread has reported its sleep.
+/// Whether this model stops exploring interleavings once all its threads are asleep. Such a model
+/// cannot use loom's `Condvar`, which may still switch threads after a thread has announced that it
+/// is going to sleep.
 pub(crate) fn stops_at_rest(model: &Model) -> bool {
     const GENERATED: &[&str] = &["races", "histories", "campaigns", "proposals", "walks"];
     let name = model.name.strip_prefix("small-raft-");

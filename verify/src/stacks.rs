@@ -50,19 +50,20 @@ mod kept {
     };
 
     pub const IS_SUPPORTED: bool = true;
-    /// Stacks of models have 256 kB, and loom's first one has 32 kB, each with its guard page.
+    /// The size of the largest mapping that is treated as a stack. A model's threads need 256 kB
+    /// and loom's first thread needs 32 kB, plus a guard page each.
     const LARGEST: usize = 1 << 20;
 
     static ON: AtomicBool = AtomicBool::new(false);
     static REUSED: AtomicU64 = AtomicU64::new(0);
     static SLOTS: Mutex<[Slot; 16]> = Mutex::new([Slot::EMPTY; 16]);
 
-    /// One stack. Its length is zero if the slot is empty.
+    /// Tracks one stack mapping. `length` is zero if the slot is empty.
     #[derive(Clone, Copy)]
     struct Slot {
         start: usize,
         length: usize,
-        /// The length of the guard at its start.
+        /// The size of the guard region at the stack's lowest address, or zero if it has none yet.
         guard: usize,
         in_use: bool,
     }
@@ -92,13 +93,14 @@ mod kept {
         ON.load(Ordering::Relaxed)
     }
 
-    /// Code that holds this lock must not allocate, panic, or call the functions that are defined
-    /// here.
+    /// Locks the table of stacks. While holding this lock, do not allocate, panic, or call `mmap`,
+    /// `mprotect` or `munmap`, whose overrides take the same lock.
     fn slots() -> MutexGuard<'static, [Slot; 16]> {
         SLOTS.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a new mapping or a kept stack.
+    /// Overrides `mmap`. Serves a request for a stack with a free cached stack if possible, and
+    /// forwards all other requests to the kernel.
     ///
     /// # Safety
     /// As for the C library's function of this name.
@@ -118,8 +120,8 @@ mod kept {
             && flags == MAP_PRIVATE | MAP_ANONYMOUS | MAP_STACK
             && file == -1
             && offset == 0;
-        // SAFETY: the kernel's own call with the caller's arguments. On failure it returns -1,
-        // which is `MAP_FAILED`.
+        // SAFETY: this passes the caller's arguments unchanged to the system call. On failure,
+        // `syscall` returns -1, which is `MAP_FAILED`.
         let fresh = || unsafe {
             libc::syscall(SYS_mmap, at, length, protection, flags, file, offset) as *mut c_void
         };
@@ -149,13 +151,14 @@ mod kept {
         stack
     }
 
-    /// Changes the protection, unless a kept stack still has the requested guard.
+    /// Overrides `mprotect`. Skips the system call if it would only set up the guard page that a
+    /// reused stack already has.
     ///
     /// # Safety
     /// As for the C library's function of this name.
     #[unsafe(no_mangle)]
     pub unsafe extern "C" fn mprotect(at: *mut c_void, length: size_t, protection: c_int) -> c_int {
-        // SAFETY: the kernel's own call with the caller's arguments.
+        // SAFETY: this passes the caller's arguments unchanged to the system call.
         let protect =
             || unsafe { libc::syscall(SYS_mprotect, at, length, protection as c_long) as c_int };
         let mut slots = slots();
@@ -173,19 +176,21 @@ mod kept {
         if is_guard && result == 0 && slot.guard == 0 {
             slot.guard = length
         } else {
-            // Not a call of `generator`.
+            // The call failed, or is not how `generator` sets up a guard page. Stop tracking this
+            // mapping, so that it is never reused.
             *slot = Slot::EMPTY
         }
         result
     }
 
-    /// Unmaps a mapping, but keeps a whole stack with a guard.
+    /// Overrides `munmap`. If the range is exactly one tracked stack with a guard page, keeps the
+    /// stack mapped for reuse.
     ///
     /// # Safety
     /// As for the C library's function of this name.
     #[unsafe(no_mangle)]
     pub unsafe extern "C" fn munmap(at: *mut c_void, length: size_t) -> c_int {
-        // SAFETY: the kernel's own call with the caller's arguments.
+        // SAFETY: this passes the caller's arguments unchanged to the system call.
         let unmap = || unsafe { libc::syscall(SYS_munmap, at, length) as c_int };
         let mut slots = slots();
         for slot in slots.iter_mut().filter(|slot| slot.length > 0) {
@@ -218,7 +223,7 @@ mod kept {
     }
 }
 
-/// Whether this system supports it.
+/// Whether stack reuse is available on this platform.
 pub const IS_SUPPORTED: bool = kept::IS_SUPPORTED;
 
 /// Switches the reuse of stacks on or off, where it is supported.

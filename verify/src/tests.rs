@@ -1,4 +1,4 @@
-//! Compares the model that README.md explains with its source.
+//! Tests that the model quoted in README.md matches its source.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ fn read(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
 }
 
-/// The lines of all blocks of Rust, without their indentation.
+/// Returns the lines of all Rust code blocks in `page`, without indentation.
 fn quoted(page: &str) -> Vec<&str> {
     let blocks = page.split("```rust").skip(1);
     let lines = blocks.flat_map(|block| block.lines().skip(1).take_while(|line| *line != "```"));

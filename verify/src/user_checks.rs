@@ -55,7 +55,7 @@ use clap::Parser;
 
 use self::counts::Counts;
 
-/// Part of every verdict.
+/// The limitations that apply to every check. They are printed after every verdict.
 const LIMITS: &str = "Not searched in any check:
   - races on the locks, atomics and channels of std, and spawned threads
   - some orders of loom's own atomics, `try_lock` and `yield_now`
@@ -70,7 +70,7 @@ const LIMITS: &str = "Not searched in any check:
 /// The directories with the user's source. Cargo runs a test in the root of its package.
 const SOURCES: [&str; 2] = ["src", "tests"];
 
-/// Part of each failure in a package with thread-locals.
+/// A hint that is added to each failure if the user's package uses `thread_local!`.
 const THREAD_LOCALS: &str = "Note: the cause may be `thread_local!`. All threads and executions \
     of a check share one value of it.";
 
@@ -208,8 +208,8 @@ pub fn main(checks: &'static [Check], golden: &str) -> ExitCode {
     }
 }
 
-/// Checks names and numbers of threads. A name identifies the check for its process, its count and
-/// its diagram file, so it must be unique.
+/// Validates each check's name and thread count. Names must be unique, because they select the
+/// check in a child process, key its stored count, and name its diagram file.
 fn are_usable(checks: &[Check]) -> Result<(), String> {
     let mut names = BTreeSet::new();
     for Check { model, .. } in checks {
@@ -316,7 +316,7 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
         report.models(&shown, &scope)?;
         println!("Report: {}", report.page().display());
     }
-    // The comparison of the counts may have failed a row.
+    // Copy the rows back, because `compare` fails a row whose execution count has changed.
     for (outcome, row) in outcomes.iter_mut().zip(&rows) {
         outcome.row = row.clone();
     }
@@ -343,9 +343,12 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     Ok(new.is_empty() && rows.iter().all(ModelRow::passed))
 }
 
-/// The rows for the verdict and the report, with a limit for each kind of operation that loom does
-/// not search completely. The source does not show which checks run such an operation, so all get
-/// the limit. `--json` has only the limits that a search has recorded.
+/// Returns a copy of `rows` for the printed verdict and the HTML report. If the user's source has
+/// operations that loom does not search completely, such as atomics, each kind is added as a limit
+/// of the search.
+///
+/// A source scan cannot tell which checks execute those operations, so all checks get the limits.
+/// `--json` uses the original rows, which list only limits observed during a search.
 fn with_missed_orders(rows: &[ModelRow]) -> Vec<ModelRow> {
     let (limits, mut rows) = (missed_orders::find(&SOURCES), rows.to_vec());
     for row in rows.iter_mut().filter(|row| row.found.is_none()) {
@@ -366,17 +369,18 @@ fn has_thread_local(path: &Path) -> bool {
     }
 }
 
-/// The names in which the checks and the expected counts differ.
+/// The differences between this run and the file of expected execution counts.
 struct Compared {
-    /// Those with a count but without a check, if all checks ran.
+    /// Checks that have a stored count but no longer exist. Empty unless all checks ran.
     gone: Vec<String>,
-    /// Those that passed and have no count.
+    /// Checks that passed but have no stored count yet.
     new: Vec<String>,
-    /// About counts of another release that differ.
+    /// A note for the user, if any count differs from the count stored by another Biglock release.
     note: Option<String>,
 }
 
-/// Compares the counts with the expected ones, or saves them.
+/// Compares the execution counts with the file `golden`, and fails the rows that differ. With
+/// `bless`, updates the file first.
 fn compare(
     rows: &mut [ModelRow],
     golden: &Path,
@@ -399,7 +403,8 @@ fn compare(
     Ok(Compared { gone, new, note })
 }
 
-/// The general limits, with the budgets of the finer searches that ran.
+/// Returns the `LIMITS` text. If any check ran the finer search (see `Check::strict`), appends a
+/// description of that search and its execution budget.
 fn limits(outcomes: &[Outcome]) -> String {
     let budgets = BTreeSet::from_iter(outcomes.iter().flat_map(|it| it.places.finer_budget));
     let budget = match (budgets.first(), budgets.last()) {
@@ -434,7 +439,7 @@ fn print(rows: &[ModelRow], limits: &str, show: bool) {
     }
 }
 
-/// The arguments, without the path of the program.
+/// Describes this invocation for the HTML report, using its arguments but not the binary's path.
 fn command() -> String {
     let words: Vec<String> = std::env::args().skip(1).collect();
     if words.is_empty() {

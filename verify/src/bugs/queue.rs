@@ -18,7 +18,7 @@ pub(crate) fn worker_count(jobs: Option<usize>, cores: usize) -> usize {
     jobs.unwrap_or(cores.min(MAX_DEFAULT_WORKERS))
 }
 
-/// The indexes of the bugs that no copy has taken.
+/// The indexes of the bugs that no worker has taken yet.
 pub(crate) struct Queue(Mutex<VecDeque<usize>>);
 
 impl Queue {
@@ -28,7 +28,7 @@ impl Queue {
         Queue(Mutex::new(order.into()))
     }
 
-    /// The next bug for the copy with this number.
+    /// Takes the next bug for worker number `slot`.
     pub(crate) fn next(&self, slot: usize) -> Option<usize> {
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if slot.is_multiple_of(2) {
@@ -39,7 +39,7 @@ impl Queue {
     }
 }
 
-/// The package and the target of the test that finds the bug. `None` for the checked build.
+/// The package and test target to build for this bug, or `None` if it needs the loom build.
 fn test_target(bug: &Bug) -> Option<(&str, &str)> {
     match &bug.check {
         Check::Test {

@@ -9,7 +9,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Whether the tree has this check. A page may name only existing checks.
+/// Whether this check exists in the checkout.
 fn exists(check: &Check) -> bool {
     match check {
         Check::Compiler(_) => true,

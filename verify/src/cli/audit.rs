@@ -15,8 +15,8 @@ pub(super) fn print_rules() -> Result<(), String> {
     Ok(())
 }
 
-/// The number of programs in one row. One process runs them; as many rows run at a time as there
-/// are cores.
+/// The number of random programs per batch. Each batch runs in its own process, and by default one
+/// batch runs on each core.
 const ROW: u64 = 500;
 
 /// Compares loom with the brute-force search on `programs` random programs.

@@ -16,13 +16,13 @@ use super::context::{COUNT_FILES, root};
 use super::task::{Selection, Task};
 use super::{audit, bugs, help, labs, retired, search, worker};
 
-/// Runs the program with the arguments of this process. `stacks` reuses the stacks of loom's
-/// threads.
+/// Runs `cargo verify` with this process's arguments. `stacks` provides the binary's hooks for
+/// reusing the stacks of loom's threads.
 ///
 /// The exit status is 0 if every check passed, 1 if a check failed, 2 if the arguments were wrong.
 pub fn main(stacks: StackReuse) -> ExitCode {
     stack_reuse::provide(stacks);
-    // The command line of cargo that calls this program.
+    // Reconstruct the arguments that the user gave to Cargo, starting with the `verify` alias.
     let mut words = vec![OsString::from("verify")];
     words.extend(std::env::args_os().skip(1));
     if let Some(replacement) = retired::replacement(&words).unwrap_or_else(|wrong| wrong.exit()) {
@@ -83,7 +83,7 @@ fn run(arguments: Arguments) -> Result<bool, String> {
     }
 }
 
-/// Fails now if this run could not write its results at the end.
+/// Checks that the output files are writable, so that a long run does not lose its results.
 fn try_outputs(task: &Task, options: &Options) -> Result<(), String> {
     if let Some(path) = &options.json {
         try_to_write(path)?;

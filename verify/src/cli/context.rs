@@ -6,7 +6,7 @@ use std::path::Path;
 use biglock_verify_report::html::{Report, Scope};
 use biglock_verify_report::options::Options;
 
-/// Where the numbers of executions, and of states, are stored.
+/// The files that store the models' execution counts and the explorations' state counts.
 pub(super) const COUNT_FILES: [&str; 2] =
     ["verify/data/models.golden", "verify/data/orders.golden"];
 
@@ -15,7 +15,7 @@ pub(super) fn root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
 }
 
-/// What a report states about this call.
+/// Describes this invocation's command and filter for the HTML report.
 pub(super) fn scope(options: &Options) -> Scope {
     Scope {
         command: typed(),
@@ -32,7 +32,7 @@ pub(super) fn typed() -> String {
     words.fold("cargo verify".into(), |all, word| all + " " + &word)
 }
 
-/// Prints one line for each item, until the reader of a pipe has closed it.
+/// Prints the lines, and stops quietly if stdout is closed, for example by `head`.
 pub(super) fn print_list(lines: impl Iterator<Item = String>) {
     let mut out = io::stdout().lock();
     for line in lines {

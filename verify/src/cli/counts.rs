@@ -11,19 +11,19 @@ use super::jobs::all_names;
 /// The cost of a search without a stored count.
 const UNKNOWN_COST: u64 = 20_000;
 
-/// About so many executions of a model take as long as one seed of a simulated test.
+/// The estimated cost of running a simulator test with one seed, measured in loom executions.
 pub(super) const SEED_COST: u64 = 1_000;
 
 fn read(file: &str) -> String {
     fs::read_to_string(root().join(file)).unwrap_or_default()
 }
 
-/// The counts of both files.
+/// Reads the stored counts of all models and explorations.
 pub(super) fn stored() -> Golden {
     Golden::parse(&COUNT_FILES.map(read).join("\n"))
 }
 
-/// An estimate of the run time of a search, in executions of a model.
+/// Estimates a search's run time from its stored count. The unit is one loom execution.
 pub(super) fn cost(stored: &Golden, row: &ModelRow) -> u64 {
     match stored.count(&row.name) {
         Some(states) if row.level == "messages" => states / 2,
@@ -31,8 +31,9 @@ pub(super) fn cost(stored: &Golden, row: &ModelRow) -> u64 {
     }
 }
 
-/// With `bless`, stores the counts of the searches that passed, and removes those of searches that
-/// no longer exist. Returns a note on the remaining differences.
+/// Compares this run's counts with the stored counts, and returns a note if they differ. With
+/// `bless`, first stores the counts of the searches that passed, and deletes the counts of searches
+/// that no longer exist.
 pub(super) fn compare(rows: &[ModelRow], bless: bool) -> Result<Option<String>, String> {
     let rows: Vec<ModelRow> = rows
         .iter()

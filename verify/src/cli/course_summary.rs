@@ -4,10 +4,10 @@
 use biglock_models::course::{self, Lesson, Verdict};
 use biglock_verify_report::report::{ModelRow, layout, many};
 
-/// The lesson on data races.
+/// The source file of the lesson on data races.
 const DATA_RACES: &str = "verify/models/src/course/data_race.rs";
 
-/// Prints each lesson in these rows.
+/// Prints the verdict and conclusion of each lesson that has a result in `rows`.
 pub(super) fn print(rows: &[ModelRow]) {
     let mut missing = 0;
     for lesson in course::all() {
@@ -35,9 +35,11 @@ fn line(lesson: &Lesson, row: &ModelRow) -> String {
     format!("{name:32} {verdict:20} {searched:>20}\n    {conclusion}")
 }
 
-/// What the search has shown. `None` if it was not completed and no execution failed.
+/// Returns the verdict on a lesson's program, or `None` if the search ended early without finding a
+/// failing execution.
 fn verdict(row: &ModelRow) -> Option<Verdict> {
-    // Only a failed execution has a diagram. Other failures are about the search, not the program.
+    // Only a failing execution has a diagram. Other failures, such as an incomplete search, say
+    // nothing about the lesson's program.
     let failure = row.found.as_ref().or(row.failure.as_ref());
     let failure = failure.filter(|failure| failure.drawing.is_some());
     match failure {

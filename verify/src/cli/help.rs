@@ -7,7 +7,7 @@ use clap::{Arg, Command, CommandFactory, Parser};
 
 use super::arguments::Arguments;
 
-/// Parses a command line. The error may be the help that it asks for.
+/// Parses a command line. As usual with clap, `--help` returns the help text as an error.
 pub(super) fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
     Arguments::try_parse_from(words).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp => for_help()
@@ -35,7 +35,8 @@ fn for_help() -> Command {
 
 fn rejects(call: &[String], option: &Arg) -> bool {
     let name = option.get_long().unwrap_or_default();
-    // One of these forms fits each option.
+    // Try the option as a flag, with a number and with `K/N`. Every option takes one of these
+    // forms.
     ["", "=1", "=1/1"].iter().all(|value| {
         let words = [call, &[format!("--{name}{value}")]].concat();
         !Arguments::try_parse_from(words).is_ok_and(|arguments| arguments.task().is_ok())

@@ -16,18 +16,18 @@ use biglock_verify_report::report::{Declared, ModelRow, Size, Topic, many};
 
 use crate::small_raft;
 
-/// A model, an exploration or a check of the checker.
+/// One search to run: a loom model, a protocol exploration, or a self-test of the model checker.
 pub struct Job {
     pub declared: Declared,
-    /// The row before it has run.
+    /// The job's result row, with no results filled in yet.
     pub row: ModelRow,
-    /// If it is broken on purpose: part of the message with which it must fail.
+    /// For a deliberately broken check, text that its failure message must contain.
     pub finds: Option<&'static str>,
-    /// What it can draw. A check of the checker draws nothing.
+    /// The goals that `--draw` can illustrate, or `None` for a self-test of the model checker.
     pub drawn: Option<Drawn>,
 }
 
-/// All of them, in the order of the table.
+/// All jobs, in the order in which the result table lists them.
 pub static JOBS: LazyLock<Vec<Job>> = LazyLock::new(|| {
     let mut jobs = Vec::from_iter(all_models().map(|model| of_model(model, "threads", None)));
     jobs.extend(course::all().map(|lesson| of_model(&lesson.model, "course", lesson.finds)));
@@ -104,28 +104,30 @@ fn of_checker(
     }
 }
 
-/// The declarations of the searches of all sizes.
+/// Returns the metadata of every search, including those outside the default run.
 pub fn declared() -> Vec<Declared> {
     JOBS.iter().map(|job| job.declared).collect()
 }
 
-/// Their names.
+/// Returns the names of all searches.
 pub fn all_names() -> impl Iterator<Item = &'static str> {
     JOBS.iter().map(|job| job.declared.name)
 }
 
-/// The rules, each with the searches that check it. Fails if a declaration is wrong.
+/// Returns the Raft and locking rules, each with the searches that cover it. Fails if the searches'
+/// metadata is inconsistent, for example if a search names an unknown rule.
 pub fn all_rules() -> Result<Vec<Rule>, String> {
     rules::with_checks(rules::rules(), &declared())
 }
 
-/// Models, each run on new stacks and on used ones.
+/// A self-test of stack reuse. It runs each listed model on fresh stacks and on reused stacks, and
+/// compares the results.
 pub struct Stacks {
     pub name: &'static str,
     property: &'static str,
     size: Size,
     models: &'static [&'static str],
-    /// If one of them is broken on purpose: part of the message with which it must fail.
+    /// If the comparison is meant to fail, text that its failure message must contain.
     finds: Option<&'static str>,
 }
 
@@ -135,19 +137,21 @@ impl Stacks {
         all.filter(|model| self.models.contains(&model.name))
     }
 
-    /// The number of models that it names.
+    /// The number of models that this self-test lists.
     pub fn model_count(&self) -> u64 {
         self.models.len() as u64
     }
 }
 
-/// Models whose results must agree, and one whose results must not.
+/// The self-tests of stack reuse. The first shows that reuse does not change the results of real
+/// models. The second shows that the comparison would detect such a change.
 pub const STACKS: &[Stacks] = &[
     Stacks {
         name: "checker-stacks",
         property: "models have the same results on reused stacks as on new ones",
         size: Size::Larger,
-        // Small models of every kind: gated or not, with crashes, three nodes, or waiting callers.
+        // A varied set of small models: with and without `Start::Gated`, and with crashes, three
+        // nodes or waiting callers.
         models: &[
             "votes-3",
             "cluster-3-candidates-of-3",
@@ -168,8 +172,8 @@ pub const STACKS: &[Stacks] = &[
     },
 ];
 
-/// The effect that a mistake in the reuse of stacks would have: an execution depends on what ran
-/// before it.
+/// A model that deliberately behaves differently when stacks are reused. It imitates a bug in stack
+/// reuse, which would make an execution depend on earlier executions.
 const NOTICES: Model = Model {
     name: "notices-used-stacks",
     threads: 2,

@@ -1,4 +1,4 @@
-//! Runs the lab suite with a range of seeds.
+//! Implements `cargo verify labs`, which runs the simulator tests with a range of seeds.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -19,7 +19,7 @@ use super::context::print_list;
 use super::counts::SEED_COST;
 use super::retired::replaces_selected;
 
-/// The simulations of the default run: one process of `program` for each test.
+/// Plans the simulator tests of a default run. Each test runs `program` as a child process.
 pub(super) fn default_sample(program: &Path) -> impl Iterator<Item = Planned> {
     lab::default_sample().into_iter().map(|(test, seeds)| {
         let (from, to) = (*seeds.start(), *seeds.end());
@@ -39,7 +39,8 @@ pub(super) fn default_sample(program: &Path) -> impl Iterator<Item = Planned> {
     })
 }
 
-/// Runs one test in this process, and reports each seed that passed to the parent.
+/// Runs one simulator test in this child process, and reports progress to the parent after each
+/// passing seed.
 pub(super) fn run_child(name: &str, seeds: RangeInclusive<u64>) -> ExitCode {
     let Some(test) = lab::find(name) else {
         eprintln!("unknown test {name}");
@@ -64,7 +65,8 @@ pub(super) fn run_child(name: &str, seeds: RangeInclusive<u64>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The selected tests. A retired name selects its replacement, after a note.
+/// Returns the tests that match the filter. The name of a retired test selects its replacement and
+/// prints a note.
 fn select(options: &Options) -> Vec<&'static Test> {
     let is_selected = |test: &&Test| options.want(test.name) || replaces_selected(options, test);
     ALL.iter().filter(is_selected).collect()
@@ -143,7 +145,7 @@ pub fn run(options: &Options, seeds: RangeInclusive<u64>) -> Result<bool, String
     Ok(row.passed())
 }
 
-/// A line for each test that has failed, with its seeds.
+/// Formats one line per failed test, listing the seeds with which it failed.
 fn list_failures(ran: &Ran) -> String {
     let line = |test: &Test| {
         let seeds: Vec<String> = ran.seeds_of(test).iter().map(u64::to_string).collect();

@@ -13,12 +13,13 @@ use super::arguments::Arguments;
 use super::retired;
 use super::task::{Selection, Task};
 
-/// Values for the placeholders that the parser would reject.
+/// Sample values to substitute for placeholders in documented commands, such as `N` in `--jobs N`.
 const SAMPLES: [(&str, &str); 3] = [("N", "2"), ("S", "1"), ("FROM-TO", "1-2")];
 
 /// The names that a command can select.
 struct Names {
-    /// The stored counts of all searches. Only the checked build has the models themselves.
+    /// The contents of the `.golden` files, which name every search. This test cannot list the
+    /// models directly, because they are compiled only in the loom build.
     counts: String,
     bugs: Vec<Bug>,
 }
@@ -31,7 +32,7 @@ impl Names {
         }
     }
 
-    /// Whether the name in `options` selects something in this task.
+    /// Whether the filter `name` matches at least one check or bug that `task` can run.
     fn has(&self, task: &Task, options: &Options, name: &str) -> bool {
         let searches = |prefix| {
             let mut names = self.counts.lines().flat_map(|line| line.split(' ').next());
@@ -53,7 +54,7 @@ impl Names {
         }
     }
 
-    /// Parses the arguments as the program does, and runs nothing.
+    /// Validates the arguments as `cargo verify` would, without running any check.
     fn check(&self, arguments: Vec<String>) -> Result<(), String> {
         let mut words = vec![OsString::from("verify")];
         words.extend(arguments.into_iter().map(OsString::from));

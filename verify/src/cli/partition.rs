@@ -3,10 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// Part `number` of `parts`, counted from 1.
+/// One shard of a run: shard `number` out of `parts`, counting from 1.
 ///
-/// The part of a check follows from its name alone. So the parts of a run may run on different
-/// machines and commits, and each check is still in exactly one.
+/// A check is assigned to a shard by a hash of its name alone. Each check therefore belongs to
+/// exactly one shard, even if the shards run on different machines or commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Partition {
     number: u32,
@@ -14,9 +14,10 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    /// Whether the check or bug of this name is in this part.
+    /// Whether the named check or bug belongs to this shard.
     pub(super) fn has(self, name: &str) -> bool {
-        // FNV-1a, because the hash of std may change. Its low bits are poor, so they are folded.
+        // Use FNV-1a, because std's hasher may change between Rust releases. FNV's low bits are
+        // poorly distributed, so XOR the high bits into them.
         let add = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
         let hash = name.bytes().fold(0x811c_9dc5, add);
         (hash ^ (hash >> 16)) % self.parts == self.number - 1

@@ -31,7 +31,7 @@ pub(super) struct FormerFlags {
 }
 
 impl FormerFlags {
-    /// How many tasks the flags name.
+    /// Counts how many of the mutually exclusive task flags were given.
     fn task_count(&self) -> usize {
         let given = [
             self.bugs,
@@ -42,12 +42,14 @@ impl FormerFlags {
         given.into_iter().filter(|given| *given).count()
     }
 
-    /// Whether a flag names a task, or belongs to one that does.
+    /// Whether any flag was given that selects a task (such as `--bugs`) or modifies a task (such
+    /// as `--also`).
     pub(super) fn has_task_flag(&self) -> bool {
         self.task_count() > 0 || self.also || self.seed.is_some()
     }
 
-    /// The task that the flags name, if any. `has_size` is set by `--all` and `--deep`.
+    /// Returns the task that the flags select, if any. `has_size` is true if `--all` or `--deep`
+    /// was given.
     ///
     /// # Errors
     /// If the flags contradict each other.
@@ -85,13 +87,13 @@ impl FormerFlags {
 /// The command that runs in place of a retired one.
 #[derive(Debug)]
 pub(super) struct Replacement {
-    /// The arguments of cargo.
+    /// The arguments to pass to Cargo.
     pub(super) words: Vec<OsString>,
     why: &'static str,
 }
 
 impl Replacement {
-    /// The note for the user.
+    /// Returns a note that tells the user what was retired and which command runs instead.
     pub(super) fn note(&self) -> String {
         let words = self.words.iter().map(|word| word.to_string_lossy());
         let words: Vec<_> = words.collect();
@@ -99,11 +101,11 @@ impl Replacement {
     }
 }
 
-/// The replacement for these arguments of cargo, which start with `verify`. `None` unless they name
-/// a retired command.
+/// Translates a retired command into its replacement, or returns `None` for any other command.
+/// `words` holds Cargo's arguments, starting with `verify`.
 ///
 /// # Errors
-/// If the retired command would have rejected them.
+/// If the arguments are invalid for the retired command.
 pub(super) fn replacement(words: &[OsString]) -> Result<Option<Replacement>, clap::Error> {
     Ok(match words.get(1).and_then(|word| word.to_str()) {
         Some("schedules") => Some(Schedules::try_parse_from(&words[1..])?.replacement()),
@@ -138,7 +140,8 @@ struct Schedules {
 
 impl Schedules {
     fn replacement(self) -> Replacement {
-        // The ranges of two values of `--seed` do not overlap. The remainder avoids an overflow.
+        // Give each `--seed` its own block of `runs` seeds: with 10 runs, `--seed 2` means seeds 11
+        // to 20. The modulo keeps the multiplication from overflowing.
         let runs = u64::from(self.runs);
         let skipped = self.seed.wrapping_sub(1) % (1 << 32) * runs;
         let (from, to) = (skipped + 1, skipped + runs);
@@ -152,7 +155,8 @@ impl Schedules {
     }
 }
 
-/// Passes the arguments to nextest, for the cases that are ranges of seeds.
+/// Translates `cargo schedules-cases` into `cargo cases` (nextest), restricted to the `seeds-*`
+/// tests. Filters for the old test names are replaced, and other arguments are passed on.
 fn cases(arguments: &[OsString]) -> Replacement {
     let mut words = Vec::from(["cases", "-E", "test(/^seeds-/)"].map(OsString::from));
     words.extend(arguments.iter().map(|word| match word.to_str() {
@@ -163,14 +167,16 @@ fn cases(arguments: &[OsString]) -> Replacement {
     Replacement { words, why }
 }
 
-/// Whether this is a filter for names such as `schedules-5-pct-seed-1`, and no option or number.
+/// Whether `word` is a filter for the old test names, such as `schedules-5-pct-seed-1`, rather than
+/// an option or a plain number.
 fn names_a_former_case(word: &str) -> bool {
     let is_name = |part: &str| ["schedules", "random", "pct", "seed"].contains(&part);
     let is_known = |part: &str| is_name(part) || part.bytes().all(|byte| byte.is_ascii_digit());
     !word.starts_with('-') && word.split('-').any(is_name) && word.split('-').all(is_known)
 }
 
-/// `--measure` ran every check that finds a bug, as `--also` does. `--bless` excludes `--also`.
+/// Replaces `--measure` with `--also`, which likewise runs every check that finds a bug. With
+/// `--bless`, the flag is just dropped, because `--bless` cannot be combined with `--also`.
 fn measure(given: &[OsString]) -> Replacement {
     let mut words = given.to_vec();
     words.retain(|word| word != "--measure");
@@ -181,7 +187,7 @@ fn measure(given: &[OsString]) -> Replacement {
     Replacement { words, why }
 }
 
-/// Whether the options select a retired test that this one replaces. If so, prints a note.
+/// Whether the filter matches a retired test that `test` has replaced. If so, prints a note.
 pub(super) fn replaces_selected(options: &Options, test: &Test) -> bool {
     let mut replaced = RETIRED.iter().filter(|(_, now)| *now == test.name);
     let selected = replaced.find(|(former, _)| options.want(former));

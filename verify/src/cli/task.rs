@@ -8,68 +8,68 @@ use biglock_verify_report::options::Options;
 /// Selects models and explorations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Selection {
-    /// The default set.
+    /// The searches of a plain `cargo verify`.
     Default,
-    /// All except the deep ones.
+    /// All searches except the very long `-deep` ones.
     All,
-    /// All.
+    /// All searches, including the `-deep` ones.
     Deep,
     /// The lessons of the course.
     Course,
-    /// The explorations.
+    /// The explicit-state searches of message orders.
     Orders {
-        /// Whether to include the deep ones.
+        /// Whether to include the very long `-deep` searches.
         deep: bool,
     },
-    /// The checks of the checkers.
+    /// The self-tests of the model checker.
     Checkers,
 }
 
-/// Options of a run of planted bugs.
+/// The options of `cargo verify bugs`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct BugFlags {
-    /// Whether to run the other checks that their pages name, too.
+    /// Whether to run every check listed on a bug's page, instead of only the cheapest.
     pub(super) also: bool,
-    /// Selects the bugs that a change since this commit concerns.
+    /// Selects only the bugs whose page, target file or check has changed since this commit.
     pub(super) changed: Option<String>,
 }
 
-/// What to do.
+/// What an invocation of `cargo verify` does.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Task {
     /// Run models and explorations.
     Search {
-        /// Which ones.
+        /// Which searches to run.
         selection: Selection,
-        /// Whether to print the results by rule, too.
+        /// Whether to also print the results grouped by Raft or locking rule.
         by_rule: bool,
     },
     /// Plant bugs.
     Bugs {
-        /// The options that apply besides the common ones.
+        /// The options specific to this subcommand.
         flags: BugFlags,
     },
-    /// Write the diagrams in the pages of planted bugs again.
+    /// Regenerate the diagrams on the planted bugs' pages from their saved data.
     Redraw,
     /// Rewrite the diffs of the planted bugs for the current source.
     UpdateDiffs,
-    /// Run the lab suite with these seeds.
+    /// Run the simulator tests with these seeds.
     Labs(RangeInclusive<u64>),
-    /// Check traces.
+    /// Check these trace files against the specification.
     Trace(Vec<PathBuf>),
     /// Compare loom with the brute-force search on random programs.
     Compare {
         /// The number of programs.
         programs: u64,
-        /// Their seed.
+        /// The seed from which the programs are generated.
         seed: Option<u64>,
     },
-    /// Check the checkers and list the rules.
+    /// Run the model checker's self-tests, and list the checks that cover each rule.
     Audit,
 }
 
 impl Selection {
-    /// Whether it includes the default set.
+    /// Whether this selection spans all topics, and therefore includes every default search.
     pub(super) fn has_all_topics(self) -> bool {
         matches!(self, Selection::Default | Selection::All | Selection::Deep)
     }

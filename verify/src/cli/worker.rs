@@ -33,7 +33,8 @@ pub(super) fn run(arguments: &WorkerArguments, fresh_stacks: bool) -> Option<Exi
     Some(run_programs(name))
 }
 
-/// Runs the programs of one comparison, as they arrive on standard input.
+/// Reads random programs from standard input and runs each under loom, for the named comparison
+/// with the brute-force search.
 fn run_programs(name: &str) -> ExitCode {
     let Some(check) = CHECKS.iter().find(|check| check.name == name) else {
         eprintln!("unknown comparison {name}");
@@ -136,7 +137,8 @@ fn check_the_checker(check: &'static Check) {
     }
 }
 
-/// The models of a comparison. A program that is broken on purpose has no complete search.
+/// Returns the models on which to compare the condition variables. Deliberately broken lessons are
+/// excluded, because their search stops at the first failure.
 fn models_of(subject: Subject) -> Vec<&'static Model> {
     let good = course::all().filter(|lesson| lesson.finds.is_none());
     let all = all_models().chain(good.map(|lesson| &lesson.model));
@@ -151,11 +153,13 @@ fn models_of(subject: Subject) -> Vec<&'static Model> {
     }
 }
 
-/// Runs models with two waits. Both must reach the same orders of locks.
+/// Runs each model with two condition variable implementations, and checks that both explore the
+/// same lock acquisition orders.
 fn compare_waits(comparison: &Comparison) {
     let current = Arc::new(Mutex::new(""));
     let there = current.clone();
-    // Installed once, as in `in_process`.
+    // Install the panic hook only once, because loom's coroutines wrap it in a hook of their own.
+    // The hook reads the name of the running model from `current`.
     std::panic::set_hook(Box::new(move |info| {
         let name = *there.lock().unwrap_or_else(PoisonError::into_inner);
         let message = format!("{name} fails: {}", panic_message(info.payload()));
@@ -177,7 +181,7 @@ fn compare_waits(comparison: &Comparison) {
     });
 }
 
-/// Runs models on new stacks and on reused ones. Both runs must find the same.
+/// Runs each model on fresh stacks and on reused stacks, and checks that the results are equal.
 fn compare_stacks(row: &Stacks) {
     let mut executions = 0;
     let mut goals = BTreeMap::from([("a model".to_string(), 0)]);
@@ -195,7 +199,7 @@ fn compare_stacks(row: &Stacks) {
             let message = format!("{name} finds {fresh:?} on new stacks, {again:?} on used ones");
             broke(executions, goals.clone(), Vec::new(), message);
         }
-        // Two searches that were cut short at the same point are equal, too, and prove nothing.
+        // Equal results prove nothing if both searches stopped early at the same point.
         if !fresh.exhausted {
             let message =
                 format!("the search of {name} was not completed, so the comparison proves nothing");

@@ -16,7 +16,8 @@ use biglock_spec::Watched;
 use biglock_spec::invariants::enforce;
 use biglock_verify_report::diagram::FIRST_MONITOR;
 
-/// The node's operations that loom cannot search completely, worded as limits of a search.
+/// One note for each operation in the small Raft's source that loom cannot search completely. Every
+/// model reports these notes as limits of its search.
 static UNCHECKED: LazyLock<Vec<String>> = LazyLock::new(|| {
     let notes = Source::of_node().unchecked().into_iter();
     notes
@@ -34,7 +35,8 @@ pub(super) struct Recorder {
 struct Facts {
     specification: biglock_spec::Cluster,
     nodes: BTreeMap<NodeId, Watched>,
-    /// The datagram that each thread has received, as the title of its next section.
+    /// The datagram that each thread has just received. The diagram uses it as the title of that
+    /// thread's next critical section.
     received: BTreeMap<&'static str, Event>,
 }
 
@@ -51,19 +53,22 @@ impl Recorder {
         Arc::new(Recorder { run, goals, facts })
     }
 
-    /// Fails unless the specification allows the change of this node.
+    /// Panics unless the specification allows the step from the node's previous state to `raft`.
     fn judge(&self, raft: &Raft) {
         let facts = &mut *self.facts();
         let node = facts.nodes.entry(raft.id()).or_default();
         enforce(node.step(&mut facts.specification, raft, false).map(drop));
     }
 
-    /// The same for a message. Without a disk, its term counts as stored.
+    /// Panics unless the specification allows this message to be sent. The small Raft has no disk,
+    /// so the message's term is treated as already durable.
     fn judge_message(&self, message: &Message) {
         enforce(self.facts().specification.send(message, message.term));
     }
 
-    /// As a section of its own, so that the diagram shows that the node stays locked.
+    /// Records that `thread` blocks on the socket while holding the node's lock. The wait is
+    /// recorded as a nested critical section on a made-up socket lock, so that the diagram shows
+    /// that the node's lock is still held.
     fn record_wait_with_lock(&self, thread: &'static str) {
         for step in [Step::Wants, Step::Entered, Step::Waits("a datagram")] {
             self.run.record(Event::Section {
@@ -97,7 +102,8 @@ impl Checker for Recorder {
 
     fn lacks_room(&self) {
         self.leaves_out("a scenario has not run: loom has no room for all threads of its nodes");
-        // The limit already says that the model has not met its cases.
+        // Mark all goals as reached, so that the skipped scenario does not fail the model. The
+        // limit recorded above already tells the user that the search is incomplete.
         self.goals.iter().for_each(|goal| self.reached(goal));
     }
 

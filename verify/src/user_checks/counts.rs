@@ -12,10 +12,11 @@ use biglock_verify_report::report::{Golden, ModelRow, many};
 const HEADING: &str = "# counted by biglock-verify ";
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// The content of a file of counts.
+/// The parsed file of expected counts. `own` holds the counts stored by the current release.
 pub(super) struct Counts {
     own: Golden,
-    /// By release, which is empty for the counts before the first heading.
+    /// The counts stored by other releases, keyed by version. Counts that precede the file's first
+    /// heading have the empty string as their key.
     others: BTreeMap<String, Golden>,
 }
 
@@ -44,8 +45,8 @@ impl Counts {
         others.chain([(RELEASE, &self.own)]).map(section).collect()
     }
 
-    /// Takes the counts of the rows that passed. The other counts keep their release, or are
-    /// removed if all checks ran.
+    /// Stores the counts of the passing rows under the current release. If `all_ran`, all other
+    /// counts are deleted. Otherwise they stay under the release that stored them.
     pub(super) fn bless(&mut self, rows: &[ModelRow], all_ran: bool) {
         self.own.bless(rows, |_| !all_ran);
         for counts in self.others.values_mut() {
@@ -58,21 +59,22 @@ impl Counts {
         self.own.compare(rows);
     }
 
-    /// The names of the rows that passed and have no count of any release.
+    /// Returns the checks that passed and for which no release has stored a count.
     pub(super) fn new_names(&self, rows: &[ModelRow]) -> Vec<String> {
         let mut names = self.own.new_names(rows);
         names.retain(|name| self.of_another_release(name).is_none());
         names
     }
 
-    /// The names with a count but without a row. `rows` must have all checks.
+    /// Returns the checks that have a stored count but no longer exist. `rows` must contain the
+    /// results of all checks.
     pub(super) fn missing(&self, rows: &[ModelRow]) -> Vec<String> {
         let all = self.others.values().chain([&self.own]);
         let names = all.flat_map(|counts| counts.missing(rows));
         names.map(String::from).collect()
     }
 
-    /// A note if rows that passed differ from the counts of another release.
+    /// Returns a note if a passing check's count differs from the count stored by another release.
     pub(super) fn note(&self, rows: &[ModelRow]) -> Option<String> {
         let differs = |row: &&ModelRow| {
             let stored = self.of_another_release(&row.name);

@@ -7,15 +7,15 @@ use biglock_verify_report::report::{BugRow, PASSES, Searched};
 
 use super::SourceCopy;
 
-/// The number of seeds with which a simulated test must pass, where a page states that it does not
-/// find the bug.
+/// If a bug's page says that a simulator test misses the bug, the test must pass with this many
+/// seeds to confirm the claim.
 const SEEDS: u64 = 100;
 
 impl SourceCopy {
-    /// Plants `bug` once and runs each check of its page: first those that find it, then the
-    /// others.
+    /// Plants `bug` once and runs every check listed on its page: first the checks that should find
+    /// the bug, then those that should miss it.
     pub fn run_all(&self, bug: &Bug, progress: impl Fn(u64)) -> Vec<BugRow> {
-        // A check that does not find the bug runs to its end.
+        // A check that misses the bug runs its whole search, so an optimised build pays off.
         let copy = SourceCopy {
             optimised: true,
             ..self.clone()
@@ -42,7 +42,7 @@ impl SourceCopy {
         find.chain(find_not).collect()
     }
 
-    /// Runs a simulated test with more seeds than it has as an ordinary test.
+    /// Runs a simulator test with seeds 1 to `SEEDS`, which is more than `cargo test` would try.
     fn run_seeds(&self, name: &str, row: &mut BugRow) -> Result<(), String> {
         let built = self.build()?;
         let program = built.map_err(|errors| format!("it does not compile:\n{errors}"))?;

@@ -5,24 +5,26 @@
 
 use std::ops::RangeInclusive;
 
-/// A simulated test has missed a bug if none of the seeds from 1 to this one finds it.
+/// The highest seed to try. If no seed up to this one finds the bug, the test has missed it.
 pub(super) const LAST_SEED: u64 = 1_000;
 
-/// The search ends after so many failures for another reason: then the page is probably wrong.
+/// The search gives up after this many failures that lack the expected message, because the message
+/// on the bug's page is then probably wrong.
 const MAX_OTHER_FAILURES: usize = 20;
 
-/// The result of a test with a range of seeds. It ends at its first failure.
+/// The result of running a test over a range of seeds. The test stops at the first failing seed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Ended {
     Passed,
-    /// With this output.
+    /// The test failed with this output.
     Failed(String),
-    /// It neither passed nor failed, and printed this.
+    /// The test reported neither a pass nor a failure. Holds everything that Cargo printed.
     WithoutResult(String),
 }
 
-/// Calls `run` until a failure contains `says`, or no seed is left. If none does, the result is the
-/// first failure for another reason, if there was one.
+/// Looks for a seed with which `test` fails and prints `says`. After an unrelated failure, calls
+/// `run` again with the remaining seeds. If no failure matches, returns the first unrelated
+/// failure, or `Passed` if there was none.
 pub(super) fn search(
     test: &str,
     says: &str,
@@ -45,7 +47,7 @@ pub(super) fn search(
         .map_or(Ended::Passed, Ended::Failed))
 }
 
-/// The seed in the output of this failed test.
+/// Extracts the failing seed from the output of `test`.
 pub(super) fn failed_seed(test: &str, output: &str) -> Option<u64> {
     let (_, rest) = output.rsplit_once(&format!("{test} failed with seed "))?;
     rest.split([';', ':']).next()?.parse().ok()
@@ -59,7 +61,8 @@ mod tests {
         format!("FAILED: {message}\na::b failed with seed {seed}; to repeat it:")
     }
 
-    /// Searches with a test that fails with these seeds and messages. Also returns its runs.
+    /// Runs the search on a fake test that fails for the given (seed, message) pairs. Returns the
+    /// result and how many times the test was started.
     fn search_in(failures: &[(u64, &str)]) -> (Ended, usize) {
         let mut runs = 0;
         let ended = search("a::b", "wanted", |seeds| {
