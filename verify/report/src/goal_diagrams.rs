@@ -12,23 +12,23 @@ use crate::output::words::{many, thousands};
 use crate::suggestions::near;
 use crate::workers::{Ended, Run, WorkerMessage, spread};
 
-/// How many goals an error names.
+/// The maximum number of goals listed in the error message for an unknown goal.
 const MAX_NAMED: usize = 24;
 
-/// A check that can draw its executions.
+/// A check whose executions `--draw` can show.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Drawn {
-    /// Its name.
+    /// The check's name.
     pub name: &'static str,
-    /// Its property, as a sentence.
+    /// The property that the check verifies, as a sentence.
     pub property: &'static str,
     /// The goals that an execution can reach.
     pub goals: Vec<&'static str>,
 }
 
-/// Draws one execution that reaches `goal`, in one of these checks. Lists their goals if `goal` is
-/// empty. `run` is the process that runs the check of this name. Returns whether there was such an
-/// execution.
+/// Picks a check from `all` that has `goal`, and draws an execution that reaches the goal. Returns
+/// whether such an execution was found. If `goal` is empty, lists all goals instead. `run` prepares
+/// the child process for a check, given the check's name.
 ///
 /// # Errors
 /// If no check has the goal, or if a file cannot be written.
@@ -91,7 +91,7 @@ fn write(report: &Report, name: &str, diagram: &Diagram, command: &str) -> Resul
     Ok(())
 }
 
-/// The goals of each check.
+/// Formats a list of the checks, each followed by its goals.
 fn list(all: &[Drawn]) -> String {
     let of = |check: &Drawn| {
         let goals = check.goals.iter().map(|goal| format!("    {goal}\n"));
@@ -105,8 +105,9 @@ fn list(all: &[Drawn]) -> String {
     all.iter().map(of).collect()
 }
 
-/// The first check with a goal of this name, or whose name has these words. If `filter` is the
-/// whole name of a check, only that one.
+/// Returns the first check that has a goal matching `goal`, along with the goal's full name. An
+/// exact match is preferred to a partial match. If `filter` is the full name of a check, only that
+/// check is considered.
 fn choose<'a>(
     all: &'a [Drawn],
     goal: &str,
@@ -142,7 +143,7 @@ fn choose<'a>(
     })
 }
 
-/// The goals that most checks have.
+/// Lists the `max` most common goals, for an error message.
 fn most_common<'a>(goals: impl Iterator<Item = &'a str>, max: usize) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for goal in goals {

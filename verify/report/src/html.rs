@@ -32,8 +32,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Creates the directory and writes a page that states that the run has not ended. Removes the
-    /// files of an earlier report, and no others.
+    /// Creates the directory and writes a placeholder page, which says that the run is unfinished.
+    /// Deletes the diagrams of an earlier report, but leaves all other files alone.
     ///
     /// # Errors
     /// If the directory cannot be written to, or has an `index.html` that is not a report.
@@ -53,7 +53,7 @@ impl Report {
                 "{page} exists and is not a report: choose another directory"
             ));
         }
-        // Diagrams of an earlier run would look like those of this one. Keep all files of the user.
+        // Delete old diagrams, which could be mistaken for this run's. Keep the user's own files.
         for file in fs::read_dir(folder).map_err(wrong)?.flatten() {
             let path = file.path();
             if path.extension().is_some_and(|kind| kind == "svg")
@@ -66,7 +66,7 @@ impl Report {
         Ok(report)
     }
 
-    /// Writes the page of a run of models.
+    /// Writes the report of a model-checking run.
     ///
     /// # Errors
     /// If a file cannot be written.
@@ -82,7 +82,7 @@ impl Report {
         self.write("index.html", &of_models(rows, scope))
     }
 
-    /// Writes the page of a run of planted bugs.
+    /// Writes the report of `cargo verify bugs`.
     ///
     /// # Errors
     /// If a file cannot be written.
@@ -93,7 +93,7 @@ impl Report {
         self.write("index.html", &planted_bugs::page(bugs, rows, scope))
     }
 
-    /// Writes the page with the diagram of one execution that holds.
+    /// Writes a report that shows the diagram of one passing execution, for `--draw`.
     ///
     /// # Errors
     /// If a file cannot be written.
@@ -111,7 +111,7 @@ impl Report {
         self.folder.join("index.html")
     }
 
-    /// The path of the diagram of this name.
+    /// The path of the SVG file for the named check or bug.
     pub fn file(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{name}.svg"))
     }

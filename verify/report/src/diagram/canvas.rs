@@ -8,19 +8,20 @@ use super::style::{STYLE, without_variables};
 use super::text::cut;
 use super::{Diagram, signs};
 
-/// The start of every diagram. It identifies the files that this program wrote.
+/// The prefix of every generated SVG file. It distinguishes our diagrams from the user's own files.
 pub const MARK: &str = "<svg class=\"diagram\"";
 
-/// The greatest width of a character, in tenths of a pixel, and the height of a line.
+/// The maximum character width in tenths of a pixel (`CHARACTER`), and the line height in pixels
+/// (`LINE`).
 const CHARACTER: i32 = 79;
 pub(super) const LINE: i32 = 17;
 /// The space between a box and its text, and between two boxes.
 pub(super) const PAD: i32 = 8;
 /// The margin around the diagram.
 pub(super) const MARGIN: i32 = 14;
-/// The position of the life line within a lane.
+/// The offset of a lane's vertical lifeline from the lane's left edge, in pixels.
 pub(super) const LIFE: i32 = 10;
-/// The names of the lanes are repeated after this height.
+/// The lane names are repeated after this many pixels, roughly once per screen.
 const SCREEN: i32 = 640;
 
 /// A diagram that grows downwards.
@@ -34,11 +35,11 @@ pub(super) struct Canvas<'a> {
     pitch: i32,
     /// The left edge of the first lane.
     left: i32,
-    /// The current bottom.
+    /// The y coordinate at which the next element is drawn.
     pub(super) y: i32,
     names: i32,
-    /// Where the names are repeated. No box crosses these positions, so a printed page can end
-    /// there.
+    /// The y coordinates at which the lane names are repeated. No box spans these positions, so
+    /// they can serve as page breaks in print.
     cuts: Vec<i32>,
     lines: Vec<Markup>,
     boxes: Vec<(usize, Markup)>,
@@ -54,15 +55,15 @@ pub(super) struct Word {
     text: String,
 }
 
-/// A box that is still open.
+/// A box that has been opened, but whose height is not known yet.
 pub(super) struct Frame {
-    /// Its lane.
+    /// The lane that contains the box.
     pub(super) lane: usize,
-    /// The number of boxes around it.
+    /// The nesting depth, which is 0 for an outermost box.
     pub(super) depth: usize,
-    /// Its top.
+    /// The y coordinate of the top edge.
     pub(super) y: i32,
-    /// Its style class.
+    /// The CSS class.
     pub(super) class: String,
 }
 
@@ -106,7 +107,7 @@ impl<'a> Canvas<'a> {
     /// Repeats the names of the lanes if they have scrolled out of sight.
     pub(super) fn remind(&mut self) {
         if self.y - self.names > SCREEN {
-            // Below the last box and above the text.
+            // Allow a page break between the last box and the repeated names.
             self.cuts.push(self.y + 3);
             self.header("again");
         }
@@ -170,7 +171,7 @@ impl<'a> Canvas<'a> {
         first
     }
 
-    /// Changes the class of existing lines.
+    /// Changes the CSS class of the text lines `from..to`, which have already been written.
     pub(super) fn restyle(&mut self, from: usize, to: usize, class: &'static str) {
         for word in &mut self.words[from..to] {
             word.class = class;
@@ -188,7 +189,7 @@ impl<'a> Canvas<'a> {
         self.words.push(Word { x, y, class, text });
     }
 
-    /// Draws a part of a lane's life line.
+    /// Draws a lane's vertical lifeline between two y coordinates.
     pub(super) fn life(&mut self, lane: usize, from: i32, to: i32, class: &str) {
         if from < to {
             let x = self.x(lane) + LIFE;
@@ -209,7 +210,7 @@ impl<'a> Canvas<'a> {
         let [.., from, to] = points else { return };
         let (dx, dy) = ((to.0 - from.0) as f64, (to.1 - from.1) as f64);
         let length = dx.hypot(dy).max(1.0);
-        // The two points behind the tip of the arrow.
+        // Compute the two rear corners of the arrowhead.
         let (ux, uy) = (dx / length, dy / length);
         let side = |sign: f64| {
             let x = f64::from(to.0) - 8.0 * ux - sign * 4.0 * uy;
@@ -247,7 +248,8 @@ impl<'a> Canvas<'a> {
         self.arrows.push(html! { path.cross.(class) d=(path) {} });
     }
 
-    /// Draws a mark on the life line, beside the last text.
+    /// Draws a marker on a lifeline: a square for a disk write, a triangle for a sent message, or a
+    /// circle for anything else.
     pub(super) fn mark(&mut self, class: &str, x: i32, y: i32) {
         let shape = match class {
             "disk" => html! { rect.mark x=(x - 4) y=(y - 4) width="8" height="8" rx="1" {} },
@@ -259,9 +261,9 @@ impl<'a> Canvas<'a> {
         self.arrows.push(shape);
     }
 
-    /// Adds what the diagram ends with and the explanation of its signs, and returns the whole
-    /// diagram, which starts with [`MARK`]. `name` must be unique in the page. With `style`, the
-    /// diagram is a file of its own.
+    /// Appends the closing message and the legend, and returns the finished SVG. `name` is used in
+    /// element IDs, so it must be unique within the HTML page. If `style` is set, the result is a
+    /// standalone file, which starts with [`MARK`] and embeds the style sheet.
     pub(super) fn finish(mut self, name: &str, style: bool) -> Markup {
         let diagram = self.diagram;
         let ending = diagram.ending_of_picture();
@@ -269,7 +271,8 @@ impl<'a> Canvas<'a> {
         self.y += PAD;
         self.rule(if is_good { "quiet" } else { "bad" });
         self.y += PAD;
-        // Proportional fonts whose average letter is narrower than an eighth and a seventh of this.
+        // The available width in pixels. The text below uses proportional fonts, so wrapping
+        // assumes at most 8 pixels per average character for the sentence, and 7 for the rest.
         let columns = (self.right() - MARGIN - 30) as usize;
         let sentence = if is_good {
             format!("Reached: {}", ending.sentence)
@@ -307,7 +310,8 @@ impl<'a> Canvas<'a> {
                     "A space-time diagram; time runs downwards. Its lanes are " (diagram.lanes.join(", ")) ". It ends with: " (sentence)
                 }
                 @if style { style { (PreEscaped(without_variables(STYLE))) } }
-                // A printed sheet shows only this group, so the group needs the class, too.
+                // Each printed page references only this group, not the enclosing `svg`. The group
+                // therefore needs the `diagram` class too, for the styles to apply.
                 g.diagram id=(group) {
                     rect.paper width=(width) height=(height) {}
                     @for shape in &self.lines { (shape) }
@@ -321,8 +325,9 @@ impl<'a> Canvas<'a> {
 }
 
 impl Word {
-    /// The line. Some can cross arrows, so they have a halo: the same text below in the color of
-    /// the paper. Not all viewers can draw both as one element.
+    /// Renders this line of text. Text that may cross an arrow gets a halo to keep it legible: a
+    /// copy behind it in the background color. The halo is a separate element, because some viewers
+    /// cannot draw both in one.
     fn drawn(&self) -> Markup {
         let Word { x, y, class, text } = self;
         let has_halo = ["again", "does", "step"].contains(class);
@@ -333,7 +338,7 @@ impl Word {
     }
 }
 
-/// The same diagram in parts for printing. A sheet ends where the names of the lanes are repeated.
+/// Splits the diagram into pages for printing, with a page break at each y coordinate in `cuts`.
 fn sheets(group: &str, cuts: &[i32], width: i32, height: i32) -> Markup {
     let ends = cuts.iter().copied().chain([height]);
     let begins = [0].into_iter().chain(cuts.iter().copied());
@@ -350,7 +355,7 @@ fn sheets(group: &str, cuts: &[i32], width: i32, height: i32) -> Markup {
     }
 }
 
-/// Wraps text. All lines after the first have two characters less.
+/// Wraps text to `columns`. Continuation lines are two characters shorter, for a hanging indent.
 pub(super) fn wrapped(text: &str, columns: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut rest = text.trim();

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// How the message of a deadlock starts.
+/// The prefix of the failure message for a deadlock.
 pub const DEADLOCK: &str = "deadlock: every remaining thread waits, and none can wake another";
 
-/// The locks of nodes have the ids of their nodes. Other locks have numbers from here on.
+/// The first lock ID for locks that belong to no node. A node's lock uses the node ID.
 pub const FIRST_MONITOR: u64 = 1_001;
 
 /// The data of a diagram.
@@ -17,12 +17,12 @@ pub struct Diagram {
     pub lanes: Vec<String>,
     /// The steps.
     pub story: Story,
-    /// The broken property: one sentence or more. Empty if no property is broken.
+    /// The failure message, which describes the violated property. Empty if nothing failed.
     pub broken: String,
-    /// The goal that an execution reaches, if the diagram is not of a failure.
+    /// For a diagram of a passing execution, the goal that the execution reaches. Otherwise empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub goal: String,
-    /// The names of locks that belong to no node, by number.
+    /// The names of the locks that belong to no node, keyed by lock ID.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub locks: BTreeMap<u64, String>,
 }
@@ -39,53 +39,55 @@ pub enum Story {
 /// One action of a thread, or a gap.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Row {
-    /// The thread of this lane did this.
+    /// A thread, identified by its lane index, performed an action.
     Did(usize, Act),
     /// This many steps are omitted.
     LeftOut(usize),
 }
 
-/// An action of a thread. A lock is the id of its node, or a number from [`FIRST_MONITOR`] on; 0 is
-/// a lock without a name.
+/// An action of a thread. A node's lock is identified by the node ID, and other locks have IDs
+/// starting at [`FIRST_MONITOR`]. ID 0 stands for an unnamed lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Act {
-    /// It requests this lock for this section.
+    /// The thread requests a lock for the named critical section.
     Wants(u64, String),
-    /// It gets this lock.
+    /// The thread acquires a lock and enters the named critical section.
     Enters(u64, String),
-    /// It woke up and has this lock again, to continue this section.
+    /// The thread wakes up, reacquires the lock and resumes the named critical section.
     Wakes(u64, String),
-    /// It changes the guarded data.
+    /// The thread changes the data that the lock guards.
     Changes(String),
-    /// It releases the lock and waits for this event.
+    /// The thread releases the lock and waits for the named event.
     Sleeps(String),
-    /// It broadcasts, and so wakes the thread of this lane. This comes before `Leaves` or `Sleeps`.
+    /// The thread's broadcast wakes the thread in the given lane. This action precedes the
+    /// broadcaster's `Leaves` or `Sleeps`.
     Rouses(usize),
-    /// It releases the lock; true if it broadcasts.
+    /// The thread releases the lock. The flag is true if it also broadcasts.
     Leaves(bool),
-    /// It sends this message to this node.
+    /// The thread sends a message to the node with the given ID.
     Sends(u64, String),
-    /// It writes this record, which is now durable.
+    /// The thread completes a durable write of the described record.
     Writes(String),
-    /// Anything else.
+    /// A free-form note about the thread.
     Notes(String),
 }
 
-/// The steps of several nodes.
+/// An execution of a cluster, as a sequence of steps by its nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Journey {
     /// The initial state of nodes that do not start empty.
     pub begins: Vec<(usize, String)>,
     /// The steps.
     pub hops: Vec<Hop>,
-    /// After this many steps no more faults occur, and messages in transit are lost.
+    /// The number of steps after which the fault-free phase begins, if there is one. Messages still
+    /// in transit at that point are dropped.
     pub quiet: Option<usize>,
 }
 
 /// One step of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hop {
-    /// Its lane.
+    /// The lane of the node that takes the step.
     pub lane: usize,
     /// What causes the step.
     pub cause: Cause,
@@ -104,10 +106,10 @@ pub enum Cause {
         from: usize,
         /// The message.
         text: String,
-        /// Whether the receiver has not heard from a leader for long.
+        /// True if the receiver has had no recent contact with a leader.
         late: bool,
     },
-    /// Anything else.
+    /// Any other event, such as a timeout.
     Happens(String),
 }
 
@@ -118,8 +120,8 @@ pub struct Sent {
     pub to: usize,
     /// The message.
     pub text: String,
-    /// The steps in which it arrives, counted from 0. Empty if it is lost or still in transit at
-    /// the end; several if it is duplicated.
+    /// The indexes of the steps in which the message is delivered. The list is empty if the message
+    /// is lost or still in transit at the end, and has several entries if it is duplicated.
     pub arrives: Vec<usize>,
 }
 
@@ -135,7 +137,7 @@ impl Diagram {
         }
     }
 
-    /// The same steps as the diagram of an execution that reaches this goal.
+    /// Turns this into the diagram of a passing execution that reaches `goal`, keeping its steps.
     pub fn reaching(self, goal: impl Into<String>) -> Diagram {
         Diagram {
             broken: String::new(),
@@ -144,12 +146,12 @@ impl Diagram {
         }
     }
 
-    /// Whether it has more lanes than fit side by side on a sheet in portrait format.
+    /// Whether the diagram has too many lanes to be printed in portrait orientation.
     pub fn is_wide(&self) -> bool {
         self.lanes.len() > 2
     }
 
-    /// A critical section after the name of its lock.
+    /// Prefixes a critical section's name with the name of its lock, if any: "node 1: campaign".
     pub(super) fn place(&self, lock: u64, section: &str) -> String {
         match self.locks.get(&lock) {
             Some(name) => format!("{name}: {section}"),

@@ -3,12 +3,12 @@
 
 use super::{Act, DEADLOCK, Diagram, Row, Story, sentences};
 
-/// How a diagram ends.
+/// The closing lines of a diagram.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ending {
-    /// The exact message of the check, unless the sentence is the same.
+    /// The lines of the check's exact failure message. Empty if they would only repeat `sentence`.
     pub(super) message: Vec<String>,
-    /// What happened, in plain words. Empty if the diagram has no end.
+    /// What happened, in plain English. Empty if the diagram shows neither a failure nor a goal.
     pub(super) sentence: String,
 }
 
@@ -26,7 +26,7 @@ enum Wait<'a> {
 }
 
 impl Diagram {
-    /// The message and the sentence of this diagram.
+    /// Returns the diagram's closing lines: the failure message and its plain-English explanation.
     pub(super) fn ending(&self) -> Ending {
         if !self.goal.is_empty() {
             return Ending {
@@ -56,7 +56,8 @@ impl Diagram {
         Ending { message, sentence }
     }
 
-    /// The same for an SVG, whose message does not begin by repeating the sentence.
+    /// Returns the closing lines for an SVG. The SVG shows the plain-English sentence first, so the
+    /// start of the failure message is dropped if it would repeat that sentence.
     pub(super) fn ending_of_picture(&self) -> Ending {
         let mut ending = self.ending();
         let mut lines = ending.message.iter_mut();
@@ -67,7 +68,8 @@ impl Diagram {
                  the lock without waking it",
                 lost.event
             );
-            // The picture already marks the critical section that this message names.
+            // Drop the message's first line. The SVG already marks the critical section that it
+            // names.
             lines.take(1).for_each(String::clear);
         } else if let Some(first) = lines.next()
             && let Some(rest) = first.strip_prefix(&ending.sentence)
@@ -78,7 +80,8 @@ impl Diagram {
         ending
     }
 
-    /// The reached goal. Some goals are events for which a thread waits.
+    /// Describes the goal that was reached. If the goal is the name of a wait, such as "votes", the
+    /// description also says which thread waits.
     fn reached(&self) -> String {
         let goal = &self.goal;
         let waits = match &self.story {
@@ -94,7 +97,8 @@ impl Diagram {
         }
     }
 
-    /// The thread that acted last, and the node whose lock it held; or the node that acted last.
+    /// Returns the thread or node that acted last. For a thread, the result also names its most
+    /// recent critical section and that section's lock.
     fn actor(&self) -> Option<sentences::Actor<'_>> {
         match &self.story {
             Story::Threads(rows) => {
@@ -129,7 +133,7 @@ impl Diagram {
         }
     }
 
-    /// Which thread waits for what, and which thread holds that lock.
+    /// Describes a deadlock in one sentence: what each thread waits for, and who holds each lock.
     fn deadlock(&self) -> Option<String> {
         let Story::Threads(rows) = &self.story else {
             return None;
@@ -138,7 +142,7 @@ impl Diagram {
         let (asleep, blocked): (Vec<_>, Vec<_>) = all
             .iter()
             .partition(|stuck| matches!(stuck.waits, Wait::Event(_)));
-        // What is waited for, and the threads that wait for it.
+        // Group the threads by what they are waiting for.
         let mut waits: Vec<(String, Vec<&str>)> = Vec::new();
         for stuck in blocked.iter().chain(&asleep) {
             let what = self.awaited(stuck);
@@ -227,7 +231,7 @@ impl Diagram {
     }
 }
 
-/// The items as a list in a sentence.
+/// Joins the items with commas, using `and` as the last separator: "a, b and c".
 fn listed(items: &[&str], and: &str) -> String {
     match items {
         [first @ .., last] if !first.is_empty() => format!("{}{and}{last}", first.join(", ")),

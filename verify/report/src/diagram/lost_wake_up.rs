@@ -8,14 +8,15 @@ use super::{Act, Diagram, Row, Story};
 pub(super) struct LostWakeUp<'a> {
     /// The lane of the thread that holds the lock.
     pub(super) holder: usize,
-    /// The lane of the thread that sleeps on.
+    /// The lane of the thread that missed the wake-up.
     pub(super) sleeper: usize,
-    /// What that thread waits for.
+    /// The event that the sleeping thread waits for.
     pub(super) event: &'a str,
 }
 
 impl Diagram {
-    /// The lost wake-up that the monitor reported, if the steps show both of its threads.
+    /// If the failure is a lost wake-up, identifies the sleeping thread and the thread that should
+    /// have woken it. Returns `None` unless the diagram's steps clearly show both.
     pub(super) fn lost_wake_up(&self) -> Option<LostWakeUp<'_>> {
         let Story::Threads(rows) = &self.story else {
             return None;
@@ -23,7 +24,8 @@ impl Diagram {
         let message = self.broken.strip_prefix("lost wake-up: ")?;
         let (name, rest) = message.split_once(" still waits for ")?;
         let (event, _) = rest.split_once(" when its predicate is true")?;
-        // The state of a thread is unknown before a gap.
+        // Look back only to the last gap, because the omitted steps may have changed any thread's
+        // state.
         let latest_first = rows.iter().rev().map_while(|row| match row {
             Row::Did(lane, act) => Some((*lane, act)),
             Row::LeftOut(_) => None,
@@ -36,7 +38,8 @@ impl Diagram {
             })
         };
         let (holder, _) = latest_first.clone().next()?;
-        // A thread that has only woken may find a change that another made outside the lock.
+        // Do not blame a thread that has just woken up. It may merely have noticed a change that
+        // another thread made outside the lock.
         let holds = matches!(last_use_of_a_lock(holder)?, Act::Enters(..));
         let mut sleepers = (0..self.lanes.len()).filter(|&lane| {
             self.lanes[lane] == name

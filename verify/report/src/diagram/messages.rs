@@ -1,7 +1,7 @@
 //! Rewrites the Raft messages in a diagram for readers who know the paper but not this project.
 
-/// The same text, in which each message is written as in "VoteReply, term 1, from node 3: granted".
-/// AppendEntries names its entries, or states that it has none.
+/// Reformats each Raft message in `text` in the style "VoteReply, term 1, from node 3: granted". An
+/// AppendEntries lists its entries, or is labelled as a heartbeat if it has none.
 pub(super) fn in_words(text: &str) -> String {
     // A critical section can handle several messages.
     let messages: Vec<String> = text.split("; ").map(one).collect();
@@ -12,7 +12,8 @@ fn one(text: &str) -> String {
     let Some((name, rest)) = text.split_once(" of term ") else {
         return text.into();
     };
-    // Other words, as in "a leader of term 2", are no name of a message.
+    // A message type is one capitalised word. Leave other text, like "a leader of term 2", as it
+    // is.
     if name.contains(' ') || !name.starts_with(char::is_uppercase) {
         return text.into();
     }

@@ -11,11 +11,11 @@ const LEFT: i32 = 26;
 
 /// A message in transit.
 struct Under {
-    /// The step in which it arrives.
+    /// The index of the step in which the message arrives.
     arrives: usize,
-    /// The point at the edge of the sender's box.
+    /// Where the arrow starts, on the edge of the sender's box.
     from: (i32, i32),
-    /// Whether it arrives once more.
+    /// True if this delivery is a duplicate of an earlier one.
     again: bool,
 }
 
@@ -118,7 +118,8 @@ fn quiet(canvas: &mut Canvas<'_>) {
     canvas.across("No more faults from here on. Messages in transit are lost.");
 }
 
-/// Draws a message: horizontally past the lanes between, then down beside the receiver's lane.
+/// Draws a message's arrow. It crosses any intervening lanes horizontally, and then descends in the
+/// gutter next to the receiver's lane.
 fn arrow(canvas: &mut Canvas<'_>, under: &Under, to: (i32, i32), rightwards: bool) {
     let class = if under.again { "repeated" } else { "message" };
     let (x, y) = under.from;

@@ -7,16 +7,18 @@
 pub(super) struct Actor<'a> {
     /// The name of its lane.
     pub(super) name: &'a str,
-    /// The node, or the name of the lock.
+    /// The name of the node or lock that the actor last used, or else the actor's own name.
     pub(super) place: String,
-    /// The critical section.
+    /// The name of the thread's most recent critical section. Empty for a node.
     pub(super) section: &'a str,
 }
 
-/// A part of each message, and the sentence. In the message `{}` is a value; in the sentence `{1}`
-/// is the first of them, `{left}` and `{right}` are the values that an assertion compares, `{who}`
-/// is the thread or node that acted last, `{node}` its node, and `{section}` what it held the lock
-/// for.
+/// Pairs of a pattern to find in a failure message, and a template for its plain-English sentence.
+/// Each `{}` in the pattern captures a value. The template can use these placeholders:
+/// - `{1}`, `{2}` and so on: the captured values;
+/// - `{left}`, `{right}`: the two values of a failed `assert_eq!`;
+/// - `{who}`: the thread or node that acted last;
+/// - `{node}`, `{section}`: the node and critical section in which it acted.
 #[rustfmt::skip]
 pub(super) const SENTENCES: [(&str, &str); 23] = [
     (
@@ -113,7 +115,7 @@ pub(super) const SENTENCES: [(&str, &str); 23] = [
     ),
 ];
 
-/// The sentence for this message, if the table has one.
+/// Translates a failure message into a plain sentence, if it matches a pattern in `SENTENCES`.
 pub(super) fn plain(lines: &[String], actor: Actor<'_>) -> Option<String> {
     let message = values_in_words(without_prefix(without_place(lines.first()?)));
     let (left, right) = compared(lines).unwrap_or_default();
@@ -139,12 +141,12 @@ fn both_nodes(text: String) -> String {
     parts.unwrap_or(text)
 }
 
-/// The values of a message that contains this text.
+/// Matches `message` against the pattern `text`, and returns the value captured by each `{}`.
 fn values<'a>(message: &'a str, text: &str) -> Option<Vec<&'a str>> {
     let mut parts = text.split("{}");
     let first = parts.next()?;
     let (before, mut rest) = message.split_once(first)?;
-    // Only a text that starts with words can be in the middle of a message.
+    // A pattern that starts with `{}` must match from the start of the message.
     if first.is_empty() && !before.is_empty() {
         return None;
     }
@@ -160,7 +162,8 @@ fn values<'a>(message: &'a str, text: &str) -> Option<Vec<&'a str>> {
     Some(values)
 }
 
-/// The first line of a message, without the parts that only help developers.
+/// Returns the first line of a failure message, without details such as the source location and the
+/// assertion prefix.
 pub(super) fn without_technical_parts(message: &[String]) -> String {
     let [first, rest @ ..] = message else {
         return String::new();
@@ -172,7 +175,8 @@ pub(super) fn without_technical_parts(message: &[String]) -> String {
         return format!("two values must be equal: {left} and {right}");
     }
     let sentence = without_prefix(without_place(first));
-    // The name of the thread is at the end of a broken invariant. The diagram shows that thread.
+    // An invariant's failure message ends with the thread's name. Drop the name, because the
+    // diagram already shows the thread.
     let end = if first.starts_with("invariant broken: ") {
         sentence.rfind(" (thread ")
     } else {
@@ -181,13 +185,13 @@ pub(super) fn without_technical_parts(message: &[String]) -> String {
     values_in_words(&sentence[..end.unwrap_or(sentence.len())])
 }
 
-/// The values that an assertion compares.
+/// Extracts the left and right values from the message of a failed `assert_eq!`.
 fn compared(lines: &[String]) -> Option<(&str, &str)> {
     let value = |name: &str| lines.iter().find_map(|line| line.strip_prefix(name));
     Some((value("left: ")?, without_place(value("right: ")?)))
 }
 
-/// A line without the words that name the kind of check.
+/// Strips a prefix that only says which kind of check failed, such as "invariant broken: ".
 fn without_prefix(line: &str) -> &str {
     let compared = line.strip_prefix("assertion `left ");
     let compared = compared.and_then(|rest| Some(rest.split_once("` failed: ")?.1));
@@ -196,7 +200,7 @@ fn without_prefix(line: &str) -> &str {
     compared.or_else(named).unwrap_or(line)
 }
 
-/// A line without the place in the source that ends it, such as `(core/src/lib.rs:7)`.
+/// Strips a trailing source location, such as `(core/src/lib.rs:7)`.
 fn without_place(line: &str) -> &str {
     let place = line.strip_suffix(')').and_then(|text| text.rfind(" ("));
     match place {
@@ -205,7 +209,8 @@ fn without_place(line: &str) -> &str {
     }
 }
 
-/// Replaces the program's notation of a term with its vote, and of the time.
+/// Rewrites the `Debug` output of each `HardState` in words, such as "term 2 with a vote for node
+/// 1". Also drops the `b` prefix of byte strings.
 fn values_in_words(text: &str) -> String {
     let mut words = String::new();
     let mut rest = text;

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use super::thread_lines::{Line, Sign};
 use super::{Act, Cause, Diagram, Journey, Row, Story, svg};
 
-/// The largest width of an explanation.
+/// The maximum width of a text legend, in characters.
 const WIDTH: usize = 100;
 
-/// What each sign of a text with a lane for each thread means.
+/// Returns the legend for a text diagram with one column per thread.
 pub(super) fn of_thread_lines(lines: &[Line], width: usize) -> Vec<String> {
     let signs = lines.iter().filter_map(|line| match line {
         Line::In(_, sign, _) => Some(*sign),
@@ -37,7 +37,7 @@ pub(super) fn of_thread_lines(lines: &[Line], width: usize) -> Vec<String> {
     )
 }
 
-/// What each sign of a text with a lane for each node means.
+/// Returns the legend for a text diagram with one column per node.
 pub(super) fn of_node_lines(journey: &Journey, width: usize) -> Vec<String> {
     let arrives = |hop: &super::Hop| matches!(hop.cause, Cause::Arrives { .. });
     let happens = |hop: &super::Hop| matches!(hop.cause, Cause::Happens(_));
@@ -54,7 +54,7 @@ pub(super) fn of_node_lines(journey: &Journey, width: usize) -> Vec<String> {
     lines_of(begin, &parts, width)
 }
 
-/// What the boxes, arrows and marks of an SVG mean.
+/// Returns the legend for an SVG diagram, which explains its boxes, arrows and markers.
 pub(super) fn of_boxes(diagram: &Diagram) -> String {
     let story = &diagram.story;
     let mut parts = vec!["Time runs downwards, one step at a time."];
@@ -128,7 +128,7 @@ pub(super) fn of_boxes(diagram: &Diagram) -> String {
     text
 }
 
-/// How the logs of the nodes are written, if the diagram has one.
+/// Explains the notation for Raft logs, or returns `None` if the diagram shows no log.
 fn log_notation(journey: &Journey) -> Option<String> {
     let begins = journey.begins.iter().map(|(_, text)| text);
     let texts = begins.chain(journey.hops.iter().flat_map(|hop| &hop.changes));
@@ -153,7 +153,7 @@ fn log_notation(journey: &Journey) -> Option<String> {
     Some(text)
 }
 
-/// The first sentence, and below it the parts in as few lines as possible.
+/// Lays out a legend: `begin` on the first line, then `parts` packed into indented lines.
 fn lines_of(begin: &str, parts: &[String], width: usize) -> Vec<String> {
     let mut lines: Vec<String> = vec![begin.into()];
     for part in parts {

@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 /// The style sheet of a diagram, with a light and a dark theme.
 pub const STYLE: &str = include_str!("style.css");
 
-/// What begins the dark theme.
+/// The media query that starts the dark theme.
 const DARK: &str = "@media screen and (prefers-color-scheme: dark)";
 
 /// The colors of a theme, by the name of their variable.
 type Colors<'a> = BTreeMap<&'a str, &'a str>;
 
-/// The same style sheet with a color in place of each variable. The dark theme repeats the rules
-/// that have one.
+/// Returns `style` with each CSS variable replaced by its color in the light theme. Declarations
+/// that use a variable are then repeated with the dark colors, inside the dark media query.
 ///
-/// The sheet starts with the variables of the light theme and those of the dark theme. Below them,
-/// each rule is one line.
+/// `style` must define the light theme's variables first, then the dark theme's. Each rule after
+/// that must be on a single line.
 pub(super) fn without_variables(style: &str) -> String {
     let (light, rest) = style.split_once(DARK).unwrap_or((style, ""));
     let (dark, rules) = rest.split_once("\n}").unwrap_or((rest, ""));
@@ -40,7 +40,7 @@ pub(super) fn without_variables(style: &str) -> String {
     all.join("\n")
 }
 
-/// The variables that a part of the sheet defines.
+/// Parses the CSS variable definitions in `text`.
 fn colors(text: &str) -> Colors<'_> {
     let variables = text.split("--").skip(1);
     let variables = variables.filter_map(|variable| variable.split_once(':'));
@@ -48,7 +48,7 @@ fn colors(text: &str) -> Colors<'_> {
     colors.map(|(name, value)| (name, value.trim())).collect()
 }
 
-/// A rule with these colors in place of its variables.
+/// Replaces each variable in a CSS rule with its color.
 fn colored(rule: &str, colors: &Colors<'_>) -> String {
     colors
         .iter()

@@ -14,13 +14,13 @@ use crate::output::words::thousands;
 const GUTTER: i32 = 20;
 
 impl Diagram {
-    /// The diagram for an HTML page with the [`STYLE`](super::STYLE). `name` must be unique in the
-    /// page.
+    /// Renders the diagram as inline SVG, for an HTML page that includes [`STYLE`](super::STYLE).
+    /// `name` is used in element IDs, so it must be unique within the page.
     pub fn svg(&self, name: &str) -> Markup {
         self.draw(name, false)
     }
 
-    /// The diagram as a separate file.
+    /// Renders the diagram as a standalone SVG file.
     pub fn svg_file(&self, name: &str) -> String {
         self.draw(name, true).into_string() + "\n"
     }
@@ -36,21 +36,22 @@ impl Diagram {
 /// The state of a thread while it is drawn.
 #[derive(Default)]
 struct Thread<'a> {
-    /// The open boxes, from the outermost.
+    /// The boxes of the critical sections that the thread is in, outermost first.
     inside: Vec<Stay>,
-    /// The position from which it runs outside a box.
+    /// While the thread is awake outside any critical section, the y coordinate at which the next
+    /// segment of its lifeline starts.
     awake: Option<i32>,
     asleep: Option<(i32, &'a str)>,
     wants: Option<(u64, &'a str)>,
-    /// The last message that it sent: the position and the receiver.
+    /// The y coordinate and destination node of the message that the thread has just sent.
     sent: Option<(i32, u64)>,
-    /// The bottom of its last action.
+    /// The y coordinate of the bottom of the thread's last action.
     last: i32,
 }
 
 struct Stay {
     at: Frame,
-    /// Its title: the first line, and one past the last.
+    /// The half-open range of the canvas's text lines that hold this box's title.
     title: (usize, usize),
     changed: bool,
 }
@@ -59,7 +60,7 @@ struct Painter<'a> {
     diagram: &'a Diagram,
     canvas: Canvas<'a>,
     threads: Vec<Thread<'a>>,
-    /// The threads that each box wakes, by the row that ends the box.
+    /// Maps the row that ends a critical section to the lanes of the threads that the section woke.
     wakes: BTreeMap<usize, Vec<usize>>,
 }
 
@@ -95,22 +96,22 @@ fn threads<'a>(diagram: &'a Diagram, rows: &'a [Row]) -> Canvas<'a> {
     painter.canvas
 }
 
-/// Steps of one thread that come again at once. Without this, a polling thread would fill the
-/// diagram.
+/// A sequence of steps that one thread repeats back to back. The sequence is drawn only once,
+/// because a polling thread would otherwise fill the diagram.
 struct Repeated {
-    /// The number of these steps: boxes, and actions without the lock.
+    /// The length of the sequence. A step is a critical section, or an action outside any lock.
     steps: usize,
-    /// How often they come again.
+    /// The number of repetitions after the first occurrence.
     again: usize,
-    /// The next row.
+    /// The index of the first row after the repetitions.
     next: usize,
 }
 
 impl Repeated {
-    /// The largest number of rows that are repeated together.
+    /// The maximum length of a repeated sequence, in rows.
     const LONGEST: usize = 24;
 
-    /// Finds repetitions of the last few rows before `from`.
+    /// Detects whether the rows just before `from` are repeated at least twice, starting at `from`.
     fn find(rows: &[Row], from: usize) -> Option<Repeated> {
         (1..=from.min(Repeated::LONGEST)).find_map(|many| {
             let pattern = &rows[from - many..from];
@@ -126,7 +127,9 @@ impl Repeated {
     }
 }
 
-/// The number of steps in these rows, if they are whole steps of one thread that wakes no other.
+/// Counts the steps in `rows`, treating a critical section as one step. Returns `None` if the rows
+/// cannot be collapsed: they involve several threads, an incomplete critical section, a sleep or a
+/// wake-up.
 fn whole_steps(rows: &[Row]) -> Option<usize> {
     let (mut depth, mut steps) = (0_usize, 0);
     let mut lanes = rows.iter().map(|row| match row {
@@ -137,7 +140,7 @@ fn whole_steps(rows: &[Row]) -> Option<usize> {
     if !lanes.all(|lane| lane == Some(first)) {
         return None;
     }
-    // A box begins with the request of its lock.
+    // A critical section is complete only if the rows include its lock request.
     let mut wants = false;
     for row in rows {
         let Row::Did(_, act) = row else { return None };
@@ -157,10 +160,12 @@ fn whole_steps(rows: &[Row]) -> Option<usize> {
     (depth == 0 && !wants && steps > 0).then_some(steps)
 }
 
-/// For each row that ends a box, the threads that it woke and that continued. Each gets an arrow.
+/// Finds the wake-up arrows to draw. Maps the row that ends a critical section to the lanes of the
+/// threads that the section woke. Threads that never ran again are left out.
 pub(super) fn wakes(rows: &[Row]) -> BTreeMap<usize, Vec<usize>> {
     let mut all: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    // The threads that each lane has woken in its open box, and the row that woke each lane.
+    // `rouses` maps a lane to the threads that its current critical section has woken. When that
+    // section ends, `roused` maps each of those threads to the section's last row.
     let mut rouses: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     let mut roused: BTreeMap<usize, usize> = BTreeMap::new();
     for (nth, row) in rows.iter().enumerate() {
@@ -214,7 +219,7 @@ impl<'a> Painter<'a> {
                 self.threads[lane].asleep = Some((self.canvas.y, what));
                 self.wake(nth, lane);
             }
-            // Drawn at the end of the box.
+            // The wake-up arrow is drawn later, when the critical section ends.
             Act::Rouses(_) => {}
             Act::Leaves(broadcast) => {
                 if *broadcast {
@@ -236,7 +241,7 @@ impl<'a> Painter<'a> {
         }
     }
 
-    /// Opens a box.
+    /// Opens the box of a critical section.
     fn enter(&mut self, lane: usize, node: u64, title: &str) {
         if self.threads.iter().all(|thread| thread.inside.is_empty()) {
             self.canvas.remind();
@@ -249,8 +254,8 @@ impl<'a> Painter<'a> {
         if let Some((y, to)) = sent
             && to == node
         {
-            // The sending thread runs the receiver's handler, so the message arrives in its own
-            // lane.
+            // The sending thread runs the receiving node's handler itself, so the message's arrow
+            // stays within this lane.
             let x = self.canvas.x(lane) + 5 * depth as i32 + LIFE - 2;
             let from = (x, y + LINE / 2);
             self.canvas.arrow("message", &[from, (x, at.y)]);
@@ -299,7 +304,8 @@ impl<'a> Painter<'a> {
         self.live(lane);
     }
 
-    /// Extends the life line of a thread that is in no box.
+    /// Extends a thread's lifeline to the current position, if the thread is awake and holds no
+    /// lock.
     fn live(&mut self, lane: usize) {
         let y = self.canvas.y;
         let thread = &mut self.threads[lane];
@@ -311,7 +317,7 @@ impl<'a> Painter<'a> {
         }
     }
 
-    /// Draws arrows from the end of a box to the threads that it woke.
+    /// Draws an arrow to each thread woken by the critical section that ends at row `nth`.
     fn wake(&mut self, nth: usize, lane: usize) {
         let Some(woken) = self.wakes.remove(&nth) else {
             return;
@@ -324,7 +330,8 @@ impl<'a> Painter<'a> {
             let to = self.canvas.x(other) + LIFE;
             self.canvas.arrow("wakes", &[(from, y), (to, y)]);
             if let Some((since, _)) = self.threads[other].asleep.take() {
-                // From here on it is awake and waits for the lock.
+                // From here on, the woken thread is drawn as awake, although it still needs the
+                // lock.
                 self.canvas.life(other, since, y, "asleep");
                 self.threads[other].awake = Some(y);
             }
@@ -365,7 +372,8 @@ impl<'a> Painter<'a> {
         self.canvas.rule("quiet");
     }
 
-    /// Ends the holder's box with the broadcast that it lacks, and a crossed-out arrow.
+    /// Draws a lost wake-up. Closes the lock holder's box with a "MISSING" label, and adds a
+    /// crossed-out arrow to the sleeping thread.
     fn missing_broadcast(&mut self, lost: LostWakeUp<'_>) {
         let Some(mut stay) = self.threads[lost.holder].inside.pop() else {
             return;
@@ -387,7 +395,7 @@ impl<'a> Painter<'a> {
         self.canvas.cross("bad", from.midpoint(to), y, 6);
     }
 
-    /// Draws the threads that never continued, and marks the failure.
+    /// Draws what each unfinished thread was doing when the execution ended, and marks the failure.
     fn end(&mut self, last: Option<usize>, deadlock: bool) {
         let lost = self.diagram.lost_wake_up();
         if let Some(lost) = lost {
@@ -398,13 +406,14 @@ impl<'a> Painter<'a> {
         for lane in 0..self.threads.len() {
             let thread = &self.threads[lane];
             let is_stuck = deadlock || lost.is_some_and(|lost| lost.sleeper == lane);
-            // A thread in a box needs no text: its box stays open.
+            // A thread running inside a critical section needs no label, because its box is left
+            // open.
             let text = match (thread.wants, thread.asleep) {
                 (Some((node, section)), _) => {
                     format!("wants {}", self.diagram.place(node, section))
                 }
                 (None, Some((_, what))) if is_stuck => format!("still waits for {what}"),
-                // It may have been woken without having run since.
+                // The thread may have been woken but not yet scheduled, so avoid "still waits".
                 (None, Some((_, what))) => format!("last seen waiting for {what}"),
                 (None, None) => continue,
             };

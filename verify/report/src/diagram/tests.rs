@@ -9,7 +9,7 @@ fn did(lane: usize, act: Act) -> Row {
     Row::Did(lane, act)
 }
 
-/// One critical section of node 1 with this change.
+/// Returns the rows of one critical section on node 1, which makes `change` unless that is empty.
 fn section(lane: usize, name: &str, change: &str) -> Vec<Row> {
     let changes = (!change.is_empty()).then(|| did(lane, Act::Changes(change.into())));
     let mut rows = vec![
@@ -26,7 +26,7 @@ fn diagram(rows: Vec<Row>, broken: &str) -> Diagram {
     Diagram::new(lanes, Story::Threads(rows), broken)
 }
 
-/// The lines below the names of the lanes and above the explanation.
+/// Returns the lines of the text diagram between its header and its legend.
 fn steps(diagram: &Diagram) -> Vec<String> {
     let text = diagram.text();
     let lines = text.lines().skip(2).take_while(|line| !line.is_empty());
@@ -54,7 +54,7 @@ fn steps_that_a_thread_repeats_are_folded() {
     assert_eq!(steps(&drawn), expected);
     let svg = diagram([turn(), turn(), turn()].concat(), "x").svg_file("x");
     assert!(svg.contains(">and the last 2 steps 2 more times<"), "{svg}");
-    // Each step that changes something else is another one.
+    // Critical sections that make different changes are not collapsed.
     let counts = ["1", "2", "3"].map(|change| section(0, "count", change));
     assert_eq!(steps(&diagram(counts.concat(), "x")).len(), 9);
 }
@@ -195,7 +195,8 @@ fn a_quote_may_lack_the_name_of_the_lock() {
     );
 }
 
-/// Every diagram of a known bug ends with words that a reader of the paper understands.
+/// The last line of each planted bug's diagram must make sense to someone who knows only the Raft
+/// paper, so it must not contain Rust syntax or source paths.
 #[test]
 fn no_sentence_has_the_notation_of_the_program() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
@@ -222,7 +223,7 @@ fn no_sentence_has_the_notation_of_the_program() {
     assert!(read >= 15, "{read} drawings");
 }
 
-/// A sentence for a message that no longer exists is useless.
+/// Detects stale entries in `SENTENCES`, whose failure message no longer occurs in the source.
 #[test]
 fn every_sentence_is_for_a_message_of_the_source() {
     fn add(path: &Path, all: &mut String) {
@@ -232,7 +233,7 @@ fn every_sentence_is_for_a_message_of_the_source() {
             }
         } else {
             let source = fs::read_to_string(path).unwrap().replace("\r\n", "\n");
-            // A long message is several lines of the source.
+            // Join string literals that a backslash continues over several lines.
             let mut lines = source.split("\\\n");
             all.push_str(lines.next().unwrap_or_default());
             lines.for_each(|line| all.push_str(line.trim_start()));
@@ -246,7 +247,7 @@ fn every_sentence_is_for_a_message_of_the_source() {
     }
     for (message, _) in sentences::SENTENCES {
         let longest = message.split("{}").max_by_key(|part| part.len()).unwrap();
-        // This one is loom's.
+        // The "Model exceeded" message comes from loom, so it is not in our source.
         let is_known = source.contains(longest) || longest.starts_with("Model exceeded");
         assert!(is_known, "no message has {longest:?}");
     }

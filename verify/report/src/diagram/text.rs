@@ -12,25 +12,25 @@ const THREAD: usize = 34;
 /// The width of a node's lane.
 const NODE: usize = 38;
 
-/// The width of the numbers of the steps of nodes.
+/// The width of the step number column in a diagram of nodes.
 const NUMBER: usize = 5;
 
 impl Diagram {
-    /// The diagram as text. Below it are an explanation of its signs, the message of the check, and
-    /// one plain sentence.
+    /// Renders the diagram as text, followed by the legend, the check's failure message and a
+    /// one-sentence explanation.
     pub fn text(&self) -> String {
         self.lines(true, usize::MAX).join("\n") + "\n"
     }
 
-    /// The same within the width of the screen. Each line belongs to one lane, so lanes may
-    /// overlap.
+    /// Renders the diagram as text that fits the terminal's width. Lanes overlap if necessary,
+    /// which stays readable because each line has text from only one lane.
     #[doc(hidden)]
     pub fn screen_text(&self) -> String {
         layout::wrap(&self.lines(true, layout::width()).join("\n")) + "\n"
     }
 
-    /// The same for a text that has the message below it. It ends with the plain sentence only if
-    /// that adds something.
+    /// Like `screen_text`, but omits the failure message, for callers that print it separately. The
+    /// one-sentence explanation is kept only if the message does not already contain it.
     pub(crate) fn screen_text_without_message(&self) -> String {
         let (mut lines, ending) = (self.lines(true, layout::width()), self.ending());
         let sentence = lines.pop_if(|_| !ending.sentence.is_empty());
@@ -39,7 +39,8 @@ impl Diagram {
         layout::wrap(&lines.join("\n"))
     }
 
-    /// As [`Diagram::screen_text`], without a plain sentence that only repeats the message.
+    /// Like [`Diagram::screen_text`], but omits the one-sentence explanation if the failure message
+    /// already contains it.
     #[doc(hidden)]
     pub fn screen_text_without_repeat(&self) -> String {
         let (mut lines, ending) = (self.lines(true, layout::width()), self.ending());
@@ -58,8 +59,9 @@ impl Diagram {
         words(self.broken.lines().next().unwrap_or_default()).contains(&words(sentence))
     }
 
-    /// Whether the diagram or its message has this text. Checks quote such a part. Locks without
-    /// names had no name in the diagram, so the quote may lack the names.
+    /// Whether the failure message or the diagram's text contains `part`. This is how an expected
+    /// failure is recognised. Diagrams used to omit the names in `locks`, so `part` may be written
+    /// with or without those names.
     pub fn says(&self, part: &str) -> bool {
         let unnamed = Diagram {
             locks: BTreeMap::new(),
@@ -96,13 +98,15 @@ impl Diagram {
     }
 }
 
-/// The distance between lanes of the width `lane`, so that all fit into `width`.
+/// Returns the offset between adjacent lanes, chosen so that all lanes fit into `width` columns.
+/// Each lane is `lane` columns wide, so a smaller offset makes the lanes overlap.
 fn stride(lanes: &[String], lane: usize, width: usize) -> usize {
     let gaps = lanes.len().saturating_sub(1).max(1);
     (width.saturating_sub(lane) / gaps).clamp(2, lane + 1)
 }
 
-/// The names of the lanes, and a rule. A name that overlaps the next lane ends its line.
+/// Renders the header: the lane names above a dashed line. If a name extends into the next lane,
+/// the remaining names continue on a new line.
 fn heading(lanes: &[String], lane: usize, stride: usize) -> Vec<String> {
     let (mut lines, mut line) = (Vec::new(), String::new());
     for (at, name) in lanes.iter().enumerate() {
@@ -120,7 +124,7 @@ fn heading(lanes: &[String], lane: usize, stride: usize) -> Vec<String> {
     lines
 }
 
-/// The lanes of threads, and the explanation of their signs.
+/// Renders a diagram with one lane per thread. Returns its lines and the lines of its legend.
 fn threads(diagram: &Diagram, rows: &[Row], width: usize) -> (Vec<String>, Vec<String>) {
     let stride = stride(&diagram.lanes, THREAD, width);
     let mut lines = heading(&diagram.lanes, THREAD, stride);
@@ -151,7 +155,8 @@ fn put(lines: &mut Vec<String>, column: usize, text: &str) {
     }
 }
 
-/// Where to break a text that has room for `room` characters.
+/// Returns the byte offset at which to break `text`, preferably at a space, so that the first line
+/// has at most `room` characters.
 pub(super) fn cut(text: &str, room: usize) -> usize {
     let Some((end, _)) = text.char_indices().nth(room) else {
         return text.len();
@@ -228,7 +233,8 @@ impl Grid {
         let length = from.abs_diff(to) * self.stride;
         let end = NUMBER + from.min(to) * self.stride + text.chars().count() + 6;
         if self.stride <= NODE || end > self.width {
-            // The text would move the tip into another lane, so it follows below.
+            // A label inside the arrow could push its tip into the wrong lane or off the screen, so
+            // put the label on the next line.
             let shaft = "-".repeat(length.saturating_sub(1));
             if from < to {
                 self.row(number, from, &format!("o{shaft}>"))

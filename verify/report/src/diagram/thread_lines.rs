@@ -4,36 +4,36 @@
 use super::{Act, Diagram, Row, messages};
 use crate::output::words::thousands;
 
-/// The largest number of lines that are folded together.
+/// The maximum length, in lines, of a repeated sequence that is collapsed into one line.
 const LONGEST: usize = 6;
 
-/// One line.
+/// One line of a text diagram, before wrapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Line {
-    /// In the lane of a thread.
+    /// A line in one thread's lane: the lane index, the kind of step, and the text.
     In(usize, Sign, String),
-    /// Across all lanes.
+    /// A line that spans all lanes.
     Across(String),
 }
 
-/// What a line shows, in the order of the explanation.
+/// The kind of step that a line shows. The legend lists the variants in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Sign {
     /// The thread takes a lock.
     Enters,
-    /// It releases the lock.
+    /// The thread releases the lock.
     Leaves,
-    /// It takes and releases a lock without a change.
+    /// The thread takes and releases a lock without changing anything.
     Unchanged,
-    /// It changes the guarded data.
+    /// The thread changes the data that the lock guards.
     Changes,
-    /// It wakes other threads and releases the lock.
+    /// The thread wakes other threads and releases the lock.
     Broadcasts,
-    /// It releases the lock and sleeps.
+    /// The thread releases the lock and sleeps.
     Sleeps,
-    /// It sends a message.
+    /// The thread sends a message.
     Sends,
-    /// It writes to the disk.
+    /// The thread writes to the disk.
     Writes,
     /// A remark.
     Notes,
@@ -56,7 +56,8 @@ impl Sign {
     }
 }
 
-/// The state of a thread, and how it is drawn if it never ends.
+/// What a thread is in the middle of. If the execution ends in this state, a final `?` line shows
+/// it.
 #[derive(Clone, Copy)]
 enum Open<'a> {
     Wants(u64, &'a str),
@@ -64,10 +65,10 @@ enum Open<'a> {
     Asleep(&'a str),
 }
 
-/// The lines for these rows.
+/// Converts a diagram's rows into lines of text.
 pub(super) fn of(diagram: &Diagram, rows: &[Row]) -> Vec<Line> {
     let mut lines: Vec<Line> = Vec::new();
-    // In the order in which the threads are drawn at the end.
+    // Each thread's unfinished operation, indexed by lane. These are listed after the last step.
     let mut open: Vec<Option<Open<'_>>> = vec![None; diagram.lanes.len()];
     for row in rows {
         let &Row::Did(lane, ref act) = row else {
@@ -92,7 +93,8 @@ pub(super) fn of(diagram: &Diagram, rows: &[Row]) -> Vec<Line> {
                 (Sign::Enters, diagram.place(*lock, "wakes"))
             }
             Act::Changes(change) => (Sign::Changes, change.clone()),
-            // The broadcast and the next lines show it.
+            // A wake-up needs no line of its own: the "broadcasts" and "wakes" lines already show
+            // it.
             Act::Rouses(_) => continue,
             Act::Sleeps(what) => {
                 open[lane] = Some(Open::Asleep(what));
@@ -131,7 +133,7 @@ pub(super) fn of(diagram: &Diagram, rows: &[Row]) -> Vec<Line> {
     lines
 }
 
-/// The same lines, with one line for each repetition of a few lines of the same thread.
+/// Collapses each run in which one thread repeats the same few lines into a single line.
 fn folded(lines: &[Line]) -> Vec<Line> {
     let mut all = Vec::new();
     let mut rest = lines;
@@ -164,7 +166,7 @@ fn folded(lines: &[Line]) -> Vec<Line> {
     all
 }
 
-/// One line for lines that come several times.
+/// Summarises a repeated sequence as one line, such as "3 times: look; sleep".
 fn repeated(lines: &[Line], times: usize) -> Line {
     let (mut lane, mut sign) = (0, Sign::Notes);
     let mut texts = Vec::new();

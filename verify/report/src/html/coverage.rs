@@ -12,7 +12,7 @@ use crate::output::words::{many, thousands};
 use crate::table::ModelRow;
 use crate::table::rules::{self, Entry, Limit};
 
-/// The coverage of the shipped source and the simulated tests, if the run has them.
+/// Renders the "Coverage" and "Simulator" sections. Each is omitted if its checks did not run.
 pub(super) fn sites_and_samples(rows: &[ModelRow]) -> Markup {
     let samples: Vec<&ModelRow> = rows.iter().filter(|row| row.is_sample()).collect();
     let passed = samples.iter().filter(|row| row.passed()).count();
@@ -35,7 +35,7 @@ pub(super) fn sites_and_samples(rows: &[ModelRow]) -> Markup {
     }
 }
 
-/// Each rule with its checks and the results of this run. Empty if there are no rules.
+/// Renders the "Results by rule" section, or nothing if `scope` has no rules.
 pub(super) fn by_rule(rows: &[ModelRow], scope: &Scope) -> Markup {
     let entries = rules::by_rule(&scope.rules, rows);
     html! {
@@ -111,13 +111,14 @@ fn verdict(row: &ModelRow) -> &'static str {
     }
 }
 
-/// What this run left out, and what no run covers.
+/// Renders the section that lists what this run skipped, and what no run ever checks.
 pub(super) fn unchecked(rows: &[ModelRow], scope: &Scope) -> Markup {
     let short = rows
         .iter()
         .filter(|row| !row.exhausted && row.found.is_none() && !row.is_sample());
     let short: Vec<&str> = short.map(|row| &row.name[..]).collect();
-    // Programs that are broken on purpose prove nothing, with or without bounds.
+    // Leave deliberately broken programs out of the list of bounded searches. They prove no
+    // property, so their bounds do not matter.
     let exhausted = rows.iter().filter(|row| row.exhausted);
     let bounded = exhausted.filter(|row| row.found.is_none() && !row.bounds.is_empty());
     let bounded: Vec<&str> = bounded.map(|row| &row.name[..]).collect();

@@ -7,7 +7,7 @@ use crate::diagram::{self, Diagram};
 
 const STYLE: &str = include_str!("style.css");
 
-/// The title identifies the pages that this program wrote.
+/// Every generated page contains this text, which distinguishes it from a user's own `index.html`.
 pub(super) const OURS: &str = "<title>Biglock";
 
 pub(super) fn page(title: &str, body: Markup) -> String {
@@ -35,7 +35,7 @@ pub(super) fn linked(names: &[&str]) -> Markup {
     }
 }
 
-/// A diagram, with its text version.
+/// Renders a diagram as SVG with a collapsible text version, or just the text if there is no SVG.
 pub(super) fn shown(name: &str, drawing: Option<&Diagram>, text: Option<&str>) -> Markup {
     html! {
         @if let Some(drawing) = drawing {

@@ -10,12 +10,12 @@ use crate::diagram::Diagram;
 use crate::output::words::many;
 use crate::table::ModelRow;
 
-/// The diagram of a bug, if there is one.
+/// Returns the bug's stored diagram, if it has one.
 pub(super) fn drawing(bug: &Bug) -> Option<&Diagram> {
     bug.picture.as_ref()?.drawing.as_ref()
 }
 
-/// All planted bugs, if there are any.
+/// Renders the "Planted bugs" section, or nothing if `scope` has no bugs.
 pub(super) fn all(rows: &[ModelRow], scope: &Scope) -> Markup {
     let drawn = scope.bugs.iter().filter(|bug| drawing(bug).is_some());
     let drawn = drawn.count();
@@ -50,8 +50,8 @@ fn article(bug: &Bug, rows: &[ModelRow]) -> Markup {
     entry(bug, [id, id], false, short, found_by, happens)
 }
 
-/// One bug, folded behind its title. `short` follows the title, `found_by` names the checks,
-/// `happens` shows the diagram.
+/// Renders one bug as a collapsible entry. `short` is a summary shown next to the title, `found_by`
+/// lists the checks that find the bug, and `happens` holds the diagram.
 pub(super) fn entry(
     bug: &Bug,
     [id, name]: [&str; 2],
@@ -75,7 +75,8 @@ pub(super) fn entry(
             (markdown(&bug.story, false))
             h4 { "The change" }
             (changed(&bug.diff))
-            // In print, a wide diagram has a separate sheet, and this heading stands above it.
+            // A wide diagram is printed on a page of its own, so keep its heading in the same
+            // block.
             div.wide[wide] {
                 h4 { span.print { (name) ": " } "What happens" }
                 (happens)
@@ -97,7 +98,7 @@ fn changed(diff: &str) -> Markup {
     }
 }
 
-/// A check and its message.
+/// Renders the name and kind of a check that finds a bug, with the expected failure message.
 fn found(check: &Check, says: &str, rows: &[ModelRow]) -> Markup {
     let name = check.to_string();
     html! {
@@ -120,7 +121,7 @@ pub(super) fn happens(id: &str, bug: &Bug) -> Markup {
     }
 }
 
-/// The kind of the check.
+/// Describes a kind of check (`level`) in a phrase that can follow "found".
 pub(super) fn by(level: &str) -> &'static str {
     match level {
         "compiler" => "by the compiler: it does not compile",
@@ -131,7 +132,7 @@ pub(super) fn by(level: &str) -> &'static str {
     }
 }
 
-/// The ids of bugs, as links if the page has them.
+/// Renders a list of bug IDs. Each ID links to the bug's entry if the report includes that bug.
 pub(super) fn named(names: &[String], scope: &Scope) -> Markup {
     html! {
         @for (nth, name) in names.iter().enumerate() {

@@ -8,10 +8,11 @@ use super::{coverage, known_bugs};
 use crate::output::words::{many, that_hold, thousands};
 use crate::table::{Extent, ModelRow, Searched, summary};
 
-/// The page of a run of models.
+/// Returns the HTML page for a model-checking run.
 pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
     let is_model = |row: &&ModelRow| matches!(row.searched, Searched::Executions { .. });
-    // Checks of the checker and programs that are broken on purpose prove nothing about Biglock.
+    // Count the checker's self-tests and the deliberately broken programs separately, because they
+    // prove nothing about Biglock.
     let whole = rows
         .iter()
         .filter(|row| row.is_search() && row.found.is_none());

@@ -10,10 +10,11 @@ use crate::diagram::Diagram;
 use crate::output::words::{many, that_were_found, thousands};
 use crate::table::{BugRow, Searched};
 
-/// Up to this many bugs are shown unfolded.
+/// If the report has at most this many bugs, their entries start out expanded.
 const FEW: usize = 3;
 
-/// A unique name for each row. Several checks may find the same bug.
+/// Returns a unique HTML ID for each row. A bug has one row per check, so its later rows get a
+/// suffix: `K2`, `K2-2`, and so on.
 pub(super) fn ids(rows: &[BugRow]) -> Vec<String> {
     let id = |nth: usize| {
         let name = &rows[nth].name;
@@ -69,7 +70,8 @@ fn article(id: &str, row: &BugRow, bug: &Bug, open: bool) -> Markup {
             @if row.found { p { (row.message.trim()) "." } }
             (shown(id, row.drawing.as_ref(), row.diagram.as_deref()))
         }
-        // Another check may have drawn a diagram.
+        // If this check produced no SVG, fall back to the bug's stored diagram, which may come from
+        // another check.
         @if row.drawing.is_none() && known_bugs::drawing(bug).is_some() { (known_bugs::happens(id, bug)) }
     };
     let drawn = row.drawing.as_ref().or(known_bugs::drawing(bug));
@@ -84,7 +86,7 @@ fn article(id: &str, row: &BugRow, bug: &Bug, open: bool) -> Markup {
     )
 }
 
-/// The kind of the check, and how soon it found the bug.
+/// Describes which kind of check found the bug, and after how many executions or states.
 fn how(row: &BugRow) -> String {
     let count = row.searched.count();
     let by = known_bugs::by(&row.level);

@@ -6,18 +6,18 @@ use crate::catalogue::Bug;
 use crate::output::words::many;
 use crate::table::rules::Rule;
 
-/// What the page states about the run, apart from the rows.
+/// The context that the HTML report needs besides the results: what was run and what was skipped.
 #[derive(Clone, Debug, Default)]
 pub struct Scope {
     /// The command as typed.
     pub command: String,
     /// The name filter, if there was one.
     pub filter: Option<String>,
-    /// Whether the filter was a whole name.
+    /// Whether `--exact` was given.
     pub exact: bool,
     /// The number of checks that the filter excluded.
     pub others: usize,
-    /// Deep searches that did not run.
+    /// The very long `-deep` searches that did not run.
     pub deep: Vec<String>,
     /// Models that no longer exist but still have an expected count.
     pub gone: Vec<String>,
