@@ -26,7 +26,7 @@ use crate::output::words::many;
 use crate::table::ModelRow;
 use crate::table::places::Place;
 
-/// The source of the libraries.
+/// The source directories of the released libraries.
 const SHIPPED: [&str; 6] = [
     "core/src",
     "core/base/src",
@@ -36,8 +36,10 @@ const SHIPPED: [&str; 6] = [
     "net-udp/src",
 ];
 
-/// The program; the facade, which reports the places of its callers; and a step of `check_storage`,
-/// which waits in real time and runs no node.
+/// Modules that need no coverage:
+/// - the `biglock` binary;
+/// - the wrapper around parking_lot and loom, which reports its callers' locations, not its own;
+/// - one step of `check_storage`, which waits in real time and runs no node.
 const EXCLUDED: [&str; 3] = [
     "net-udp/src/bin",
     "core/lock/src/sync",
@@ -58,7 +60,7 @@ fn is_shipped(file: &str) -> bool {
     file.ends_with(".rs") && SHIPPED.iter().any(has) && !EXCLUDED.iter().any(has)
 }
 
-/// Adds path and text of each shipped file below `folder`.
+/// Appends the path and contents of each library source file under `folder` to `files`.
 fn read_folder(root: &Path, folder: &str, files: &mut Vec<(String, String)>) -> io::Result<()> {
     for path in crate::folder::list(&root.join(folder), &["rs"])? {
         let name = format!(
@@ -74,7 +76,7 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(String, String)>) -> 
     Ok(())
 }
 
-/// The public methods of the type of the core with this name, in the checkout at `root`.
+/// Returns the public methods of the type `name`, by scanning `core/src` in the checkout at `root`.
 ///
 /// # Errors
 /// If a file cannot be read, or is not Rust.
@@ -90,12 +92,12 @@ pub fn public_methods(root: &Path, name: &str) -> Result<BTreeSet<String>, Strin
     Ok(found)
 }
 
-/// The sites of the shipped source, and the models that reach each.
+/// Tracks which models reach each critical section, wait and join (each *site*) in the libraries.
 #[derive(Debug)]
 pub struct Coverage {
-    /// Ordered by place.
+    /// Each site with the names of the models that reached it, sorted by source location.
     sites: Vec<(Site, BTreeSet<String>)>,
-    /// Reached places in the shipped source that are no sites.
+    /// Library locations at which a model locked or waited, but where the scanner found no site.
     unknown: BTreeSet<Place>,
 }
 
@@ -125,7 +127,8 @@ impl Coverage {
         })
     }
 
-    /// Records what a check has reached. Only models of the shipped source count.
+    /// Records the source locations that a check reached. Only thread models count towards
+    /// coverage; other checks, such as the course's lessons, are ignored.
     pub fn add(&mut self, row: &ModelRow, reached: &[Place]) {
         if row.level != "threads" {
             return;
@@ -138,7 +141,8 @@ impl Coverage {
         }
     }
 
-    /// The result as a row. Unreached sites fail it only if `all_ran`.
+    /// Returns the result row of the coverage check. An unreached site is a failure only if
+    /// `all_ran`, because a subset of the models is not expected to reach every site.
     pub fn row(&self, all_ran: bool) -> ModelRow {
         let mut row = ModelRow::new("coverage", "coverage", PROPERTY, self.counts());
         row.exhausted = true;
@@ -178,7 +182,7 @@ impl Coverage {
             .join(", ")
     }
 
-    /// Each site with the models that reach it.
+    /// Lists each site with the models that reach it, for `--coverage`.
     pub fn listing(&self) -> String {
         let entry = |(site, models): &(Site, BTreeSet<String>)| {
             let models: Vec<&str> = models.iter().map(String::as_str).collect();

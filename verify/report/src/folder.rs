@@ -4,8 +4,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The subfolders of `folder` and its files with one of these extensions, ordered by name. Hidden
-/// ones are left out: `._a.rs` is no text, and `.#a.rs` is a link to nothing.
+/// Lists the subdirectories of `folder` and the files with one of these extensions, sorted by name.
+/// Hidden entries are skipped, because they may be unreadable: macOS's `._a.rs` is binary, and
+/// Emacs's `.#a.rs` is a dangling symlink.
 pub(crate) fn list(folder: &Path, extensions: &[&str]) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(folder)? {

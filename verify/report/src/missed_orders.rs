@@ -1,9 +1,11 @@
-//! Finds the operations in a user's source for which loom misses some orders, although it reports a
-//! complete search. Loom has no hook for these operations, so this module looks for their names.
+//! Scans a user's source for operations, such as atomics, for which loom skips some interleavings
+//! while still reporting a complete search. Loom has no hook to detect these operations at run
+//! time, so this module looks for their names.
 //!
-//! Biglock's lock offers none of them, so only a package that uses loom directly is affected. Such
-//! a package often re-exports loom's types from a module of its own. In any of its files, a name
-//! therefore counts unless its path begins with `std` or `core`.
+//! Biglock's lock offers none of these operations, so only packages that use loom directly are
+//! affected. Such packages often re-export loom's types from a module of their own. So once any
+//! file uses loom, a matching name is reported in every file, unless its path begins with `std` or
+//! `core`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +20,8 @@ const TRY_LOCK: &str = "uses `try_lock` or a similar call, and loom misses some 
 const YIELD: &str = "yields or spins, and loom skips the orders in which that thread continues at \
     once: use `wait_until`";
 
-/// Describes the first use of each kind of operation in the Rust files below these directories.
+/// Scans the Rust files under `directories`. Returns one warning for each kind of operation that
+/// loom does not search completely, with the location of its first use.
 pub fn find(directories: &[&str]) -> Vec<String> {
     let mut scan = Scan::default();
     for directory in directories {
@@ -29,7 +32,8 @@ pub fn find(directories: &[&str]) -> Vec<String> {
 
 fn reason(name: &str) -> Option<&'static str> {
     match name {
-        // Unlike the name of a type, the path of the module shows whose atomics these are.
+        // Match the module rather than types like `AtomicU64`, because the module's path shows
+        // whether the atomics come from loom or from std.
         "atomic" => Some(ATOMIC),
         "try_lock" | "try_read" | "try_write" | "try_recv" => Some(TRY_LOCK),
         "yield_now" | "spin_loop" | "spin_loop_hint" => Some(YIELD),
@@ -40,7 +44,7 @@ fn reason(name: &str) -> Option<&'static str> {
 #[derive(Default)]
 struct Scan {
     uses_loom: bool,
-    /// The first file and line for each reason.
+    /// Maps each warning to the first `file:line` that triggered it.
     places: BTreeMap<&'static str, String>,
 }
 
@@ -60,9 +64,11 @@ impl Scan {
         }
     }
 
-    /// Inside the braces of an import such as `a::{b, c}`, `outer_root` is `a`.
+    /// Scans `tokens` recursively. Inside the braces of an import such as `a::{b, c}`, `outer_root`
+    /// is the first segment of the enclosing path, here `a`.
     fn tokens(&mut self, file: &Path, tokens: TokenStream, outer_root: Option<&str>) {
-        // The first name of the current path, and the number of colons since its latest name.
+        // The first segment of the current path, and the number of colons seen since its last
+        // segment.
         let (mut root, mut colons) = (String::new(), 0);
         for token in tokens {
             let continues_path = colons == 2 && !matches!(&root[..], "" | "use");

@@ -11,7 +11,7 @@ use crate::output::layout;
 use crate::suggestions::nothing_is_called;
 use crate::workers;
 
-/// Models that no longer exist, each with those that replace it.
+/// Maps each removed model to its replacements, so that the old name still works as a filter.
 const REPLACED: [(&str, &[&str]); 10] = [
     ("campaign-won-pre-vote", &["votes-pre"]),
     ("lock-spinning-votes", &["lock-spinning-apply"]),
@@ -64,7 +64,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Whether the check of this name is selected, also by the name of a model that it replaces.
+    /// Whether the filter selects the check `name`. A filter that matches a removed model also
+    /// selects that model's replacements.
     pub fn want(&self, name: &str) -> bool {
         let matches = |name: &str| match &self.filter {
             Some(whole) if self.exact => name == whole,
@@ -75,7 +76,7 @@ impl Options {
         matches(name) || former.any(|(former, _)| matches(former))
     }
 
-    /// Whether this bug is selected. Upper and lower case match each other.
+    /// Whether the filter selects this bug. The match is case-insensitive.
     pub fn want_bug(&self, id: &str, title: &str) -> bool {
         let name = format!("{id}: {title}").to_lowercase();
         match &self.filter {
@@ -85,13 +86,14 @@ impl Options {
         }
     }
 
-    /// The end of the message "no model ...", if no name is selected.
+    /// Explains that the filter matches none of `names`. The caller prepends words such as "no
+    /// model" to form the error message.
     pub fn nothing(&self, names: &[&str]) -> String {
         let filter = self.filter.as_deref().unwrap_or_default();
         nothing_is_called(filter, self.exact, names)
     }
 
-    /// Hints at `--exact` if the filter is the whole name of one check and selects others, too.
+    /// Suggests `--exact` if the filter is one check's full name, but also matches other checks.
     pub fn note_exact_name(&self, names: &[&str]) {
         let many = names.len();
         if let Some(filter) = self.filter.as_deref().filter(|_| !self.exact && many > 1)
@@ -107,8 +109,8 @@ impl Options {
         self.jobs.unwrap_or_else(workers::cores)
     }
 
-    /// Creates the directory of the report, if one is wanted. Call it first: a run whose report
-    /// cannot be written should not start.
+    /// Creates the report's directory if `--report` was given. Call this before running any checks,
+    /// so that an unwritable directory does not waste a run.
     ///
     /// # Errors
     /// If the directory cannot be written to.
@@ -117,7 +119,7 @@ impl Options {
         folder.map(|at| Report::begin(at, command)).transpose()
     }
 
-    /// Writes the rows as JSON, if that is wanted.
+    /// Writes the rows as JSON if `--json` was given.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -138,7 +140,7 @@ pub fn write_rows(path: &Path, rows: &[impl Serialize]) -> Result<(), String> {
     fs::write(path, text + "\n").map_err(|e| format!("cannot write {}: {e}", path.display()))
 }
 
-/// Parses a number of checks that run at a time.
+/// Parses the value of `--jobs`.
 ///
 /// # Errors
 /// If it is not a positive number.

@@ -8,33 +8,34 @@ use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 
 use crate::table::places::Place;
 
-/// What one file contains.
+/// The result of scanning one source file.
 #[derive(Default)]
 pub(super) struct File {
     pub(super) path: String,
     pub(super) calls: Vec<Call>,
-    /// The modules in other files that only tests compile, as paths without `.rs`.
+    /// The modules that this file declares with `#[cfg(test)] mod name;`, as paths without `.rs`.
     pub(super) test_modules: Vec<String>,
-    /// The paths that it imports or names, such as `std::sync::Mutex`.
+    /// The Rust paths that the file imports or mentions, such as `std::sync::Mutex`.
     pub(super) names: BTreeSet<String>,
 }
 
 /// A call of a function, a method or a macro.
 pub(super) struct Call {
-    /// The name of a macro ends with `!`.
+    /// The callee's name. A macro's name includes the `!`.
     pub(super) name: String,
-    /// Including the receiver; 0 for a macro.
+    /// The number of arguments, including the receiver. Always 0 for a macro.
     pub(super) arguments: usize,
     pub(super) has_receiver: bool,
-    /// The place of the name.
+    /// The source location of the callee's name in this call.
     pub(super) place: Place,
-    /// The first argument that is a string.
+    /// The first string literal among the arguments.
     pub(super) label: Option<String>,
-    /// Whether its value is used as a `Result`.
+    /// Whether the return value is used like a `Result`, for example with `?` or `unwrap`.
     pub(super) is_fallible: bool,
-    /// The function that contains it.
+    /// The name of the enclosing function.
     pub(super) function: String,
-    /// Set if the call reports the place of this wrapper's caller instead of its own.
+    /// The enclosing macro or `#[track_caller]` function, if any. At run time, the call then
+    /// reports the location of the wrapper's caller instead of its own location.
     pub(super) wrapper: Option<Wrapper>,
 }
 
@@ -44,17 +45,17 @@ pub(super) struct Wrapper {
     pub(super) name: String,
     pub(super) arguments: usize,
     pub(super) is_method: bool,
-    /// The module in which it is visible; `None` if it is public.
+    /// The module in which the wrapper is visible, or `None` if it is visible everywhere.
     pub(super) scope: Option<String>,
 }
 
-/// What surrounds a token.
+/// The module, function and wrapper that enclose the tokens being scanned.
 #[derive(Clone, Copy, Default)]
 struct Context<'a> {
     module: &'a str,
     function: &'a str,
     wrapper: Option<&'a Wrapper>,
-    /// In the braces of `use a::{..}`: `a::`.
+    /// The path prefix of a grouped import: `a::` inside the braces of `use a::{..}`.
     prefix: &'a str,
 }
 
@@ -99,13 +100,14 @@ impl Tokens {
         }
     }
 
-    /// The first of these tokens from `from` on, or the end.
+    /// Returns the index of the first token at or after `from` that matches one of `texts`, or the
+    /// number of tokens if none matches.
     fn find(&self, from: usize, texts: &[&str]) -> usize {
         let found = (from..self.0.len()).find(|&at| texts.contains(&self.text(at)));
         found.unwrap_or(self.0.len())
     }
 
-    /// The token after `<..>`, if that starts here; otherwise `at`.
+    /// Skips the generics (`<..>`) that start at `at`, if any, and returns the next token's index.
     fn after_generics(&self, at: usize) -> usize {
         let mut depth = 0;
         for next in at..self.0.len() {
@@ -119,7 +121,7 @@ impl Tokens {
         self.0.len()
     }
 
-    /// Whether this `|` starts an expression, and so is not an operator.
+    /// Whether the token at `at` is a `|` that opens a closure, as opposed to an operator.
     fn starts_closure(&self, at: usize) -> bool {
         const BEFORE: [&str; 11] = [
             "", ",", ";", "=", ">", ":", "&", "mut", "move", "async", "return",
@@ -127,7 +129,8 @@ impl Tokens {
         self.text(at) == "|" && BEFORE.contains(&self.before(at, 1))
     }
 
-    /// The end of the expression that starts here, or with `is_type` of the parameter.
+    /// Returns the index just past the list element that starts at `at`. Set `is_type` for a
+    /// parameter list, in which `<` always opens generics and is never a comparison.
     fn end_of_element(&self, mut at: usize, is_type: bool) -> usize {
         loop {
             at = match self.text(at) {
@@ -139,7 +142,7 @@ impl Tokens {
         }
     }
 
-    /// The number of arguments, or with `is_type` of parameters.
+    /// Counts the elements of an argument list, or of a parameter list if `is_type` is set.
     fn elements(&self, is_type: bool) -> usize {
         let (mut at, mut count) = (0, 0);
         while at < self.0.len() {
@@ -149,7 +152,7 @@ impl Tokens {
         count
     }
 
-    /// Whether this condition of a `cfg` holds only in tests.
+    /// Whether these tokens form a `cfg` condition that is true only in test builds.
     fn needs_test(&self) -> bool {
         (0..self.0.len()).any(|at| match self.text(at) {
             "all" => self.inside(at + 1).needs_test(),
@@ -157,8 +160,9 @@ impl Tokens {
         })
     }
 
-    /// The last token of the item, field or statement that starts here. In doubt it is too early,
-    /// so that no shipped code is skipped.
+    /// Returns the index of the last token of the item, field or statement that starts at `at`. The
+    /// caller skips test code up to that token, so an ambiguous case ends too early rather than too
+    /// late. Production code is then never skipped.
     fn end_of_item(&self, at: usize) -> usize {
         let end = self.find(at, &[";", "{", ","]);
         let keyword = self.find(at, &["fn", "impl", ":"]);
@@ -178,7 +182,7 @@ fn opening(group: &Group) -> &'static str {
     }
 }
 
-/// Reads the file at `path`, which has this text.
+/// Scans `text`, the contents of the file at `path`.
 pub(super) fn read(path: &str, text: &str) -> Result<File, String> {
     let stream = text
         .parse()
@@ -204,7 +208,8 @@ impl File {
         let mut track_caller = None;
         let mut path = String::new();
         while let Some(token) = tokens.0.get(at) {
-            // `#[track_caller]` does not extend into closures; a macro does.
+            // A call inside a closure reports its own location, even in a `#[track_caller]`
+            // function. Inside a macro, it still reports where the macro was invoked.
             let applies = |wrapper: &&Wrapper| at >= closure_end || wrapper.name.ends_with('!');
             let context = Context {
                 wrapper: outer.wrapper.filter(applies),
@@ -293,7 +298,8 @@ impl File {
         }
     }
 
-    /// The function whose attribute is at `from`, and whose `fn` is at `at`.
+    /// Parses the signature of a `#[track_caller]` function. `from` is the index of the attribute,
+    /// and `at` is the index of the `fn` keyword.
     fn wrapper(&self, tokens: &Tokens, from: usize, at: usize) -> Wrapper {
         let module = self.path.trim_end_matches(".rs");
         let module = module.trim_end_matches("/lib").trim_end_matches("/mod");
@@ -313,7 +319,7 @@ impl File {
         }
     }
 
-    /// The call whose name is at `at`, if it is one.
+    /// Parses a call whose callee name is the token at `at`. Returns `None` if there is no call.
     fn call(&self, tokens: &Tokens, at: usize, context: Context<'_>) -> Option<Call> {
         let name = tokens.text(at);
         let has_receiver = tokens.before(at, 1) == "." && tokens.before(at, 2) != ".";
@@ -329,7 +335,7 @@ impl File {
                 inside.elements(false) + usize::from(has_receiver),
             ),
             ("!", "(" | "[" | "{") => (format!("{name}!"), 0),
-            // Passed as a value, as in `map(JoinHandle::join)`.
+            // A function passed as a value, as in `map(JoinHandle::join)`, also counts as a call.
             _ if matches!(
                 (tokens.before(at, 3), name),
                 ("JoinHandle", "join") | ("Mutex", "lock")

@@ -13,7 +13,8 @@ fn inside(token: &TokenTree, delimiter: Delimiter) -> Option<TokenStream> {
     }
 }
 
-/// The names of the public functions with a receiver in the blocks `impl NAME` among these tokens.
+/// Returns the names of the `pub` methods that take `self`, from all inherent `impl` blocks of the
+/// type `name` in `stream`.
 pub(super) fn of_type(name: &str, stream: TokenStream) -> Vec<String> {
     let tokens = Vec::from_iter(stream);
     let mut methods = Vec::new();
@@ -21,7 +22,8 @@ pub(super) fn of_type(name: &str, stream: TokenStream) -> Vec<String> {
         let Some(block) = inside(token, Delimiter::Brace) else {
             continue;
         };
-        // The words before the block, without the path of the type.
+        // Scan backwards from the block: expect the type's name, skip any path such as `crate::`,
+        // and then expect `impl`.
         let mut before = tokens[..at].iter().rev();
         let is_named = is(before.next(), name);
         let is_keyword =

@@ -10,7 +10,7 @@ use std::fmt;
 use super::calls::{Call, File, Wrapper};
 use crate::table::places::Place;
 
-/// Whether the file is that of this module, or of a module inside it.
+/// Whether `file` belongs to `module` or to one of its submodules.
 pub(super) fn is_within(file: &str, module: &str) -> bool {
     let rest = file.strip_prefix(module);
     rest.is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
@@ -33,7 +33,8 @@ impl Kind {
         }
     }
 
-    /// The kind of a function of the monitor or the facade. The receiver is an argument.
+    /// Classifies a call to `Monitor` or to the `sync` module by its name and argument count. The
+    /// count includes the receiver.
     fn of(name: &str, arguments: usize) -> Option<Kind> {
         match (name, arguments) {
             ("enter", 4..) | ("lock", 1) => Some(Kind::Section),
@@ -49,13 +50,15 @@ impl Kind {
 pub(super) struct Site {
     pub(super) place: Place,
     pub(super) kind: Kind,
-    /// The name of the section or the wait, or else of the function around it.
+    /// The name given to the critical section or wait, or else the name of the enclosing function.
     label: String,
     has_receiver: bool,
 }
 
 impl Site {
-    /// The compiler reports a method call at its name, and other calls at the start of their path.
+    /// Whether `place`, a location reported at run time, refers to this site. The compiler locates
+    /// a method call at the method's name, but a call like `Mutex::lock(..)` at the start of its
+    /// path, so the reported column may be further left.
     pub(super) fn is_at(&self, place: &Place) -> bool {
         let Place { file, line, column } = &self.place;
         (*line, file) == (place.line, &place.file)
@@ -69,7 +72,9 @@ impl fmt::Display for Site {
     }
 }
 
-/// Whether this is the `lock` or `join` of the standard library. These return a `Result`.
+/// Guesses from the file's imports whether `call` is the standard library's `lock` or `join`,
+/// rather than Biglock's. If the imports are ambiguous, a call whose value is used as a `Result` is
+/// taken to be std's, because Biglock's versions return no `Result`.
 fn is_of_std(call: &Call, file: &File) -> bool {
     let items: &[&str] = match call.name.as_str() {
         "lock" => &["sync::Mutex", "io::stdout", "io::stderr"],
@@ -115,7 +120,7 @@ fn kind_of(call: &Call, file: &File, wrappers: &[(&Wrapper, Kind)]) -> Option<Ki
     }
 }
 
-/// The sites of these files, ordered by place.
+/// Returns the sites in these files, sorted by source location.
 pub(super) fn find(files: &[File]) -> Vec<Site> {
     let tests: Vec<&String> = files.iter().flat_map(|file| &file.test_modules).collect();
     let is_shipped = |file: &&File| !tests.iter().any(|module| is_within(&file.path, module));
@@ -123,7 +128,8 @@ pub(super) fn find(files: &[File]) -> Vec<Site> {
     let calls = shipped.flat_map(|file| file.calls.iter().map(move |call| (call, file)));
     let calls: Vec<(&Call, &File)> = calls.collect();
 
-    // A wrapper may call another one, so this repeats until no new one is found.
+    // Find the wrappers that lock, wait or join. Wrappers can call each other, so iterate to a
+    // fixed point.
     let mut wrappers: Vec<(&Wrapper, Kind)> = Vec::new();
     while let Some(new) = calls.iter().find_map(|(call, file)| {
         let is_new = |new: &&Wrapper| wrappers.iter().all(|(known, _)| known != new);
@@ -144,7 +150,9 @@ pub(super) fn find(files: &[File]) -> Vec<Site> {
             if is_primitive || calls.iter().any(|(call, _)| is_call_of(call, wrapper)) {
                 return None;
             }
-            // Otherwise the attribute on a public function would hide its sections.
+            // No library code calls this wrapper, so keep the call inside it as a site. Otherwise
+            // `#[track_caller]` on a public function would exempt its critical sections from
+            // coverage.
             label += " (it has no shipped caller: remove `#[track_caller]`)";
         }
         Some(Site {

@@ -8,7 +8,8 @@ fn coverage(files: &[(&str, &str)]) -> Coverage {
     Coverage::of(&files.iter().map(file).collect::<Vec<_>>()).unwrap()
 }
 
-/// Exactly the lines that end with `// section`, `// wait` or `// join` have a site of that kind.
+/// Asserts that the scanner finds a site of the right kind on each line that ends with
+/// `// section`, `// wait` or `// join`, and on no other line.
 #[track_caller]
 fn assert_sites(files: &[(&str, &str)]) {
     let mut expected = BTreeSet::new();

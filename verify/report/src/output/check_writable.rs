@@ -3,11 +3,11 @@
 use std::fs::{self, OpenOptions};
 use std::path::Path;
 
-/// Checks that a file can be written, and leaves it unchanged. Call it first: a run whose results
-/// cannot be written should not start.
+/// Checks that a file can be written, without changing it. Call this before running any checks, so
+/// that an unwritable file does not waste a run.
 ///
 /// # Errors
-/// If the file cannot be written: the reason and the remedy.
+/// If the file cannot be written. The message says why, and what to do about it.
 pub fn try_to_write(path: &Path) -> Result<(), String> {
     let is_new = !path.exists();
     let tried = OpenOptions::new().append(true).create(true).open(path);

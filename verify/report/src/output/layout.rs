@@ -3,7 +3,7 @@
 /// The width of redirected output.
 pub const COLUMNS: usize = 80;
 
-/// The width of the terminal, if standard output is one.
+/// Returns the terminal's width, or `None` if standard output is not a terminal.
 fn terminal_width() -> Option<usize> {
     let width = comfy_table::Table::new().width().filter(|_| !cfg!(test))?;
     Some(usize::from(width).max(COLUMNS))
@@ -24,29 +24,29 @@ pub fn wrap(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Prints wrapped text and a line break. A closed pipe is no error: the exit status is still that
-/// of the checks.
+/// Prints wrapped text and a newline. Write errors such as a closed pipe are ignored, so that the
+/// exit status still reflects the result of the checks.
 pub fn print(text: &str) {
     print_unwrapped(&wrap(text));
 }
 
-/// As [`print()`], for tables and diagrams.
+/// Like [`print()`], but without wrapping, which would garble tables and diagrams.
 pub fn print_unwrapped(text: &str) {
     use std::io::Write;
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
-/// A wrapped paragraph below a heading.
+/// Indents `text` by four spaces and wraps it.
 pub fn indented(text: &str) -> String {
     wrap(&format!("    {}", text.replace('\n', "\n    ")))
 }
 
-/// An indented command that a shell accepts even if it takes several lines.
+/// Indents a shell command, and wraps it with backslashes so that it can still be pasted.
 pub fn command(text: &str) -> String {
     fold(&format!("    {text}"), width() - 2, 6).join(" \\\n")
 }
 
-/// One line of at most [`COLUMNS`], without the words that do not fit.
+/// Truncates `line` at a word boundary to fit into [`COLUMNS`], and marks the cut with "...".
 pub fn shortened(line: &str) -> String {
     if line.chars().count() <= COLUMNS {
         line.into()
@@ -55,8 +55,8 @@ pub fn shortened(line: &str) -> String {
     }
 }
 
-/// An item of `--list`. It is wrapped on a terminal. Otherwise it is shortened, because scripts
-/// take the first word of each line as a name.
+/// Formats one entry of `--list`. A long entry is wrapped on a terminal. In redirected output it is
+/// truncated instead, because scripts read the first word of each line as a name.
 pub fn list_item(name: &str, name_width: usize, text: &str) -> String {
     let line = format!("{name:name_width$} {text}");
     match terminal_width() {
@@ -65,7 +65,7 @@ pub fn list_item(name: &str, name_width: usize, text: &str) -> String {
     }
 }
 
-/// Splits a line at spaces, if possible outside of `code`. A word that is too long stays whole.
+/// Wraps a line at spaces, preferably not inside backticks. An overlong word is never split.
 pub(crate) fn fold(line: &str, width: usize, indent: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut rest = line.trim_end().to_string();

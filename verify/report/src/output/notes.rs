@@ -5,7 +5,9 @@ use std::panic;
 
 use crate::workers::process::loom_variables;
 
-/// The notes of this process. It must have the profile of the code under test.
+/// Returns warnings about disabled debug assertions or overflow checks, and about ignored `LOOM_*`
+/// variables. This function inspects its own build, so this crate must be compiled with the same
+/// profile as the code under test.
 pub fn of_this_process() -> Vec<String> {
     let hook = panic::take_hook();
     panic::set_hook(Box::new(|_| ()));

@@ -13,7 +13,7 @@ pub fn thousands(number: u64) -> String {
     text
 }
 
-/// `1 model`, `2 models`.
+/// Formats a count with a singular or plural noun: `1 model`, `2 models`.
 pub fn many(number: u64, what: &str) -> String {
     let s = if number == 1 { "" } else { "s" };
     format!("{} {what}{s}", thousands(number))

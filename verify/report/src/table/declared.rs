@@ -4,15 +4,16 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Size {
-    /// Every run of `cargo verify`.
+    /// Part of the default `cargo verify` run.
     Default,
-    /// It takes too long for that. `--all` and a part of its name select it.
+    /// Too slow for the default run. The check runs with `--all`, or when a name filter matches it.
     Larger,
-    /// It takes very long. Its name ends with `-deep`; `--deep` and the whole name select it.
+    /// Extremely slow. The check runs only with `--deep`, or when its full name is given. The name
+    /// must end in `-deep`.
     Deep,
 }
 
-/// The row of the summary that counts a check. The rows have this order.
+/// The topic under which the summary table counts a check. The table lists topics in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "`Topic::title` describes each")]
@@ -36,7 +37,7 @@ pub enum Topic {
 }
 
 impl Topic {
-    /// The name of its row.
+    /// The topic's label in the summary table.
     pub fn title(self) -> &'static str {
         match self {
             Topic::SmallRaft => "the small Raft",
@@ -59,15 +60,15 @@ impl Topic {
     }
 }
 
-/// The declaration of a model, an exploration or a check of the checker.
+/// The metadata of a loom model, a protocol exploration, or a self-test of the model checker.
 #[derive(Clone, Copy, Debug)]
 pub struct Declared {
-    /// Its name.
+    /// The check's name.
     pub name: &'static str,
-    /// Which runs include it.
+    /// Which runs include the check.
     pub size: Size,
-    /// Its row of the summary.
+    /// The topic under which the summary table counts the check.
     pub topic: Topic,
-    /// The rules that it checks: their ids in `verify/report/data/rules.json`.
+    /// The IDs of the rules that the check covers, from `verify/report/data/rules.json`.
     pub rules: &'static [&'static str],
 }

@@ -1,9 +1,9 @@
-//! How much of a model's behaviour its search has covered, and the words for that.
-//! `cargo verify-small` has the same words, in `core/small/tests/loom/wording.rs`.
+//! Classifies how completely a model was searched, and defines the wording for each class.
+//! `cargo verify-small` uses the same wording, in `core/small/tests/loom/wording.rs`.
 
 use super::{ModelRow, Searched};
 
-/// The extents, from the strongest claim to the weakest.
+/// How completely a model was searched, ordered from the strongest guarantee to the weakest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Extent {
     /// Every interleaving, from start to end.
@@ -16,12 +16,14 @@ pub(crate) enum Extent {
     Bounded,
     /// Random scenarios, each on one schedule.
     Sample,
-    /// Less than the model was written to cover. The run then passes only in part.
+    /// The search covered less than the model was designed to cover. The run reports "Passed in
+    /// part".
     Partial,
 }
 
-/// The limits that are part of a model's design, by how their texts begin. The texts are keys in
-/// `--json`, so they do not change. Any other limit makes a search partial.
+/// The search limits that models impose on purpose, each identified by a prefix of its description.
+/// The descriptions are stable, because they are keys in the `--json` output. Any limit not listed
+/// here makes a search `Partial`.
 const DESIGNED_LIMITS: [(&str, Extent); 5] = [
     ("the search stops when each racing thread", Extent::OnePhase),
     ("the search runs from one wake-up", Extent::OnePhase),
@@ -50,7 +52,7 @@ impl Extent {
         designed.map_or(Extent::Partial, |&(_, extent)| extent)
     }
 
-    /// The result in a table.
+    /// The text for the "result" column of a table.
     pub(crate) fn label(self) -> &'static str {
         match self {
             Extent::Complete => "complete",
@@ -62,7 +64,7 @@ impl Extent {
         }
     }
 
-    /// The words after "hold" in the summary.
+    /// The phrase that completes a verdict such as "3 of 3 models hold ...".
     pub(super) fn phrase(self) -> &'static str {
         match self {
             Extent::Complete => "in every interleaving",

@@ -10,9 +10,9 @@ use crate::output::words::many;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Outcome {
-    /// Its row.
+    /// The check's row in the result table.
     pub row: ModelRow,
-    /// Empty unless it is a model of threads.
+    /// The source locations and other details of the search. Empty except for thread models.
     pub places: Places,
 }
 
@@ -26,7 +26,8 @@ impl From<ModelRow> for Outcome {
 }
 
 impl Outcome {
-    /// The row for JSON and HTML. The places of a failure follow the text of its diagram.
+    /// Returns the row for the JSON and HTML output. If the check failed, the source locations
+    /// involved are appended to its text diagram.
     pub fn row_with_places(&self) -> ModelRow {
         let mut row = self.row.clone();
         if let Some(text) = row.failure.as_mut().and_then(|f| f.diagram.as_mut()) {
@@ -36,7 +37,7 @@ impl Outcome {
     }
 }
 
-/// How to repeat a failed check of `cargo verify`.
+/// Returns instructions with the `cargo verify` command that reproduces this failure.
 pub fn verify_command(row: &ModelRow) -> String {
     let name = &row.name;
     let arguments = match &row.level[..] {
@@ -48,7 +49,7 @@ pub fn verify_command(row: &ModelRow) -> String {
     format!("To repeat it:\n{command}")
 }
 
-/// Prints the number of checks that an early end of the run has left out, if there are any.
+/// Prints how many checks were skipped or cancelled because the run stopped at a failure, if any.
 pub fn print_skipped(checks: usize) {
     if checks > 0 {
         let checks = many(checks as u64, "check");
@@ -64,20 +65,21 @@ pub(crate) fn diagram_text(failure: &Failure) -> String {
     }
 }
 
-/// Orders failures by how well they explain a mistake: short executions of the shipped source come
-/// first, and failures without an execution last.
+/// A sort key that puts the most helpful failure first. Short counterexamples in production code
+/// come first, then those in the course's examples, and failures without a counterexample last.
 fn rank(row: &ModelRow, failure: &Failure) -> (bool, bool, usize) {
     let steps = match failure.drawing.as_ref().map(|drawing| &drawing.story) {
         Some(Story::Threads(rows)) => rows.len(),
-        // A step of a node is about as much as a section: request, entry, change and exit.
+        // Make the lengths comparable. A node's step corresponds to one critical section, which
+        // takes about four rows: request, enter, change and leave.
         Some(Story::Nodes(journey)) => 4 * journey.hops.len(),
         None => usize::MAX,
     };
     (failure.diagram.is_none(), row.level == "course", steps)
 }
 
-/// The failures, with the smallest one last and in full. The others are only named, unless
-/// `all_in_full`. `None` if nothing failed.
+/// Formats the failures, or returns `None` if nothing failed. The shortest counterexample is shown
+/// in full at the end. Other failures are only listed by name, unless `all_in_full` is set.
 pub fn text(
     outcomes: &[Outcome],
     all_in_full: bool,
@@ -86,7 +88,8 @@ pub fn text(
     text_with(outcomes, all_in_full, repeat, Diagram::screen_text)
 }
 
-/// All failures in full, each with its message only once: not at the end of its diagram.
+/// Formats all failures of a user's checks in full. Each failure message appears only below the
+/// "FAILED" line, and is not repeated in the diagram.
 pub fn users_text(outcomes: &[Outcome], repeat: fn(&ModelRow) -> String) -> Option<String> {
     text_with(outcomes, true, repeat, Diagram::screen_text_without_message)
 }

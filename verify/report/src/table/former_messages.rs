@@ -4,7 +4,7 @@
 
 use crate::diagram::DEADLOCK;
 
-/// The present text of each message, and the former one. `{}` is a value.
+/// Pairs of a message's current and old wording. `{}` is a placeholder for a value.
 #[rustfmt::skip]
 const REWORDED: [(&str, &str); 14] = [
     (
@@ -76,7 +76,7 @@ const REWORDED: [(&str, &str); 14] = [
     ),
 ];
 
-/// The message in its former text, if it was reworded.
+/// Translates `message` into its old wording, or returns `None` if it was never reworded.
 pub(super) fn former(message: &str) -> Option<String> {
     REWORDED.iter().find_map(|(present, former)| {
         let values = values(message, present)?;
@@ -84,7 +84,8 @@ pub(super) fn former(message: &str) -> Option<String> {
     })
 }
 
-/// The values in a message with this text. What follows the text belongs to the last one.
+/// Matches the start of `message` against the pattern `text`, and returns the value of each `{}`.
+/// The last element is always the rest of the message, after the pattern's last literal part.
 fn values<'a>(message: &'a str, text: &str) -> Option<Vec<&'a str>> {
     let mut parts = text.split("{}");
     let mut rest = message.strip_prefix(parts.next()?)?;
@@ -98,7 +99,7 @@ fn values<'a>(message: &'a str, text: &str) -> Option<Vec<&'a str>> {
     Some(values)
 }
 
-/// The text with these values.
+/// Substitutes `values` for the `{}` placeholders in `text`.
 fn fill(text: &str, values: &[&str]) -> String {
     let mut values = values.iter().copied();
     let mut parts = text.split("{}");
@@ -124,7 +125,7 @@ mod tests {
         assert_eq!(former("more was paid out than there was"), None);
     }
 
-    /// Quotes from checks that were written for release 0.1.0.
+    /// The expected messages here come from checks written for release 0.1.0.
     #[test]
     fn former_quotes_match() {
         for (message, quote) in [
@@ -147,7 +148,7 @@ mod tests {
         }
     }
 
-    /// An entry whose present text is no longer in the source would match nothing.
+    /// Detects stale entries in `REWORDED`, whose current wording no longer occurs in the source.
     #[test]
     fn the_present_texts_are_current() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
@@ -159,7 +160,7 @@ mod tests {
             "verify/models/src/scenario.rs",
         ];
         let source = files.map(|file| fs::read_to_string(root.join(file)).unwrap());
-        // Joins the lines of a text, and removes the names of its values.
+        // Join multi-line string literals, and reduce format placeholders such as `{name}` to `{}`.
         let lines: Vec<&str> = source.iter().flat_map(|text| text.lines()).collect();
         let source = lines
             .iter()

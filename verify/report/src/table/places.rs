@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::output::layout::{indented, wrap};
 
-/// A failure shows so many lines of its output.
+/// A failure report shows at most this many lines from the end of the execution's output.
 const OUTPUT_LINES: usize = 100;
 
-/// A place in the source. Lines and columns start at 1.
+/// A source location. Lines and columns start at 1.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Place {
     pub(crate) file: String,
@@ -35,48 +35,55 @@ impl fmt::Display for Place {
     }
 }
 
-/// What the process of a model reports before its result.
+/// The source locations and other details of a search, which a model's child process sends to the
+/// parent just before its result.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Places {
-    /// Where a thread took a lock, or slept and woke, in any execution.
+    /// Every location at which a thread took a lock or woke from a wait, across all executions.
     pub reached: Vec<Place>,
-    /// Thread, name and place of each critical section of the failed execution.
+    /// The critical sections of the failed execution, as (thread, section name, location).
     pub sections: Vec<(String, String, Place)>,
-    /// The threads that slept or joined another one when the execution failed.
+    /// The threads that were blocked in a wait or join when the execution failed, with the
+    /// location.
     pub blocked: Vec<(String, Place)>,
-    /// After a complete search: the largest number of threads that took a lock in one execution,
-    /// without its set-up and its final check.
+    /// The maximum number of threads that took a lock in any one execution, not counting the
+    /// model's setup and final check. Set only after a complete search.
     pub threads: Option<usize>,
-    /// After a search: what it has left out, each with the number of executions that it concerns.
+    /// Maps a description of each limit that restricted the search to the number of executions that
+    /// the limit affected.
     #[serde(default)]
     pub limits: BTreeMap<String, u64>,
-    /// Whether a thread has moved a clock in any execution.
+    /// Whether a thread advanced a virtual clock in any execution.
     #[serde(default)]
     pub moves_clocks: bool,
-    /// Whether a wait of the failed execution has timed out.
+    /// Whether a wait timed out in the failed execution.
     #[serde(default)]
     pub has_timeout: bool,
-    /// What the harness has contributed to the failure of a user's check, with the remedies.
+    /// Hints for a user whose check failed: how the harness itself may have caused the failure, and
+    /// how to avoid that.
     #[serde(default)]
     pub causes: Vec<String>,
-    /// Whether the failure only shows that the check cannot run with late replies, or with the
-    /// switches of the finer search.
+    /// True if the failure does not indicate a bug, but only that the check cannot run with delayed
+    /// replies or extra context switches. The parent falls back to a search without them.
     #[serde(default)]
     pub needs_plain_search: bool,
-    /// Whether a late reply of the failed execution has outlasted a long timeout.
+    /// True if the failed execution delayed a reply until a long timeout expired. The parent then
+    /// repeats the search with `--patient`, in which replies arrive before such timeouts.
     #[serde(default)]
     pub needs_patient_search: bool,
-    /// After the searches of a user's check: the number of executions for its finer search.
+    /// The execution budget for the finer search, which samples extra context switches. Set once
+    /// the normal searches of a user's check have finished.
     #[serde(default)]
     pub finer_budget: Option<u64>,
-    /// What the failed execution has printed. The parent process adds it.
+    /// The output of the failed execution. The parent process captures it and fills in this field.
     #[serde(skip)]
     pub output: String,
 }
 
 impl Places {
-    /// The sections and waits of the failed execution, each once, and its output.
+    /// Formats the failed execution's critical sections (without duplicates), its blocked threads
+    /// and its output.
     pub(crate) fn text(&self) -> String {
         let mut lines = Vec::new();
         for (thread, section, place) in self.sections.iter().rev() {

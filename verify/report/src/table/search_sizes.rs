@@ -20,7 +20,7 @@ impl Golden {
         Golden(text.lines().filter_map(line).collect())
     }
 
-    /// The same as text.
+    /// Formats the counts as lines of the form "name count".
     pub fn print(&self) -> String {
         let lines = self
             .0
@@ -34,8 +34,8 @@ impl Golden {
         self.0.get(name).copied()
     }
 
-    /// Takes the counts of all `rows` that passed. Of the other counts, keeps those for which
-    /// `stays` returns true.
+    /// Stores the count of each passing row as its new expected count. Any other stored count is
+    /// kept only if `stays` returns true for its name.
     pub fn bless(&mut self, rows: &[ModelRow], stays: impl Fn(&str) -> bool) {
         self.0.retain(|name, _| stays(name));
         for row in rows.iter().filter(|row| row.passed()) {
@@ -43,7 +43,8 @@ impl Golden {
         }
     }
 
-    /// The names with a count but without a row. `rows` must have all searches.
+    /// Returns the searches that have a stored count but no longer exist. `rows` must contain the
+    /// results of all searches.
     pub fn missing(&self, rows: &[ModelRow]) -> Vec<&str> {
         let there = |name: &&str| !rows.iter().any(|row| row.name == **name);
         self.0.keys().map(String::as_str).filter(there).collect()
@@ -58,7 +59,8 @@ impl Golden {
             .collect()
     }
 
-    /// One line on the counts that differ, are missing, or belong to no search that `exists`.
+    /// Returns a one-line note on how many counts are changed, new or unused, or `None` if all
+    /// match. A stored count is unused if `exists` returns false for its name.
     #[doc(hidden)]
     pub fn note(&self, rows: &[ModelRow], exists: impl Fn(&str) -> bool) -> Option<String> {
         let differs = |row: &&ModelRow| {
@@ -83,8 +85,8 @@ impl Golden {
         (!kinds.is_empty()).then_some(note)
     }
 
-    /// Fails each row whose count differs from the expected one. See [`Golden::new_names`] for
-    /// those without an expected count.
+    /// Fails each row whose count differs from the expected count. Rows without an expected count
+    /// are left alone; [`Golden::new_names`] lists them.
     pub fn compare(&self, rows: &mut [ModelRow]) {
         for row in rows {
             let count = row.searched.count();

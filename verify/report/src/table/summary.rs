@@ -13,12 +13,13 @@ fn total(rows: &[&ModelRow]) -> u64 {
     rows.iter().map(|row| row.searched.count()).sum()
 }
 
-/// Whether this search has covered less than it was written to. The run then passes only in part.
+/// Whether this search covered less than it was designed to. The run then reports "Passed in part".
 pub fn is_partial(row: &ModelRow) -> bool {
     row.found.is_none() && Extent::of(row) == Extent::Partial
 }
 
-/// The table with one row for each topic. The samples of the simulator are not among `checks`.
+/// Formats the summary table, with one line per topic. `checks` gives each search's topic. A row
+/// that is not listed in `checks` is counted as a simulator test.
 pub fn topic_table(rows: &[ModelRow], checks: &[Declared]) -> String {
     let mut topics: BTreeMap<Topic, Vec<&ModelRow>> = BTreeMap::new();
     for row in rows {
@@ -53,15 +54,19 @@ pub fn topic_table(rows: &[ModelRow], checks: &[Declared]) -> String {
     .join("\n")
 }
 
-/// How many of these rows hold, as a sentence. `None` without rows.
+/// Builds a sentence like "2 of 3 models hold in every interleaving: 500 executions." Returns
+/// `None` if `rows` is empty.
 fn sentence(rows: &[&ModelRow], what: &str, how: &str, unit: &str, end: &str) -> Option<String> {
     let passed = rows.iter().filter(|row| row.passed()).count();
     let (all, size) = (that_hold(rows.len(), what), many(total(rows), unit));
     (!rows.is_empty()).then(|| format!("{passed} of {all} {how}: {size}{end}."))
 }
 
-/// One sentence for the searches of each extent, and the reasons for the partial ones. `what` names
-/// a row, and the sentence for the complete searches ends with `end`.
+/// Returns the verdict on loom searches. The rows are grouped by how completely they were searched,
+/// with one sentence per group, followed by the reasons why any searches were partial.
+///
+/// `what` is the noun for a row, such as "model". `end` is appended to the sentence about the
+/// complete searches.
 pub fn of_threads(rows: &[&ModelRow], what: &str, end: &str) -> Vec<String> {
     let mut groups: BTreeMap<Extent, Vec<&ModelRow>> = BTreeMap::new();
     for row in rows {
@@ -84,7 +89,7 @@ pub fn of_threads(rows: &[&ModelRow], what: &str, end: &str) -> Vec<String> {
     lines
 }
 
-/// One indented line for each limit that has made some of these searches partial.
+/// Explains why these searches were only partial, with one indented line per reason.
 fn reasons(rows: &[&ModelRow], what: &str) -> Vec<String> {
     let mut limits: BTreeMap<&str, usize> = BTreeMap::new();
     for limit in rows.iter().flat_map(|row| row.bounds.keys()) {
@@ -100,8 +105,9 @@ fn reasons(rows: &[&ModelRow], what: &str) -> Vec<String> {
     lines.collect()
 }
 
-/// The sentences for the models and for the explorations, and one for all other rows. With
-/// `all_kinds`, each other kind has its own. Each row counts in exactly one sentence.
+/// Returns the lines of a run's verdict, in which every row is counted exactly once. Thread models
+/// and explorations get their own sentences. The other kinds of check share one sentence, unless
+/// `all_kinds` is set.
 pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
     let of = |level: &str| -> Vec<&ModelRow> {
         let is_counted = |row: &&ModelRow| row.level == level && row.found.is_none();
@@ -145,7 +151,8 @@ pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
     lines
 }
 
-/// One sentence for several kinds of rows, each with its noun and the words after that.
+/// Summarises the remaining kinds of check in one sentence. Each kind is given as its rows, a noun
+/// to pluralise, and a suffix such as " of the course".
 fn others(kinds: [(&[&ModelRow], &str, &str); 4]) -> Option<String> {
     let rows = || kinds.iter().flat_map(|(rows, ..)| *rows);
     let (passed, all) = (rows().filter(|row| row.passed()).count(), rows().count());

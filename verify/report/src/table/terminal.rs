@@ -7,7 +7,7 @@ use super::{BugRow, Extent, ModelRow, Searched};
 use crate::output::layout::indented;
 use crate::output::words::thousands;
 
-/// A longer name has a line of its own.
+/// The maximum width of the name column. A longer name is printed on a line of its own.
 const MAX_NAME: usize = 36;
 
 /// The table of models.
@@ -73,8 +73,8 @@ pub fn bug_table(rows: &[BugRow]) -> String {
     lines.join("\n")
 }
 
-/// One line for the header, and one for each row. A column without a heading has the units of the
-/// column before it.
+/// Aligns the cells into columns, and returns the header line followed by one line per row. A
+/// column with an empty heading holds the units for the previous column, so it gets less padding.
 pub(super) fn aligned(header: &[&str], rows: impl Iterator<Item = Vec<Cell>>) -> Vec<String> {
     let mut table = Table::new();
     table

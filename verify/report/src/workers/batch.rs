@@ -12,17 +12,18 @@ use crate::output::words::many;
 use crate::table::failures::Outcome;
 use crate::table::{Failure, ModelRow, Searched};
 
-/// A check before it has run.
+/// A check that is ready to run.
 #[non_exhaustive]
 pub struct Planned {
-    /// Its blank row.
+    /// The check's result row, with no results filled in yet.
     pub row: ModelRow,
     run: Run,
-    /// An estimate of its run time, in executions of a model.
+    /// The estimated run time, measured in loom executions.
     pub cost: u64,
-    /// If it is broken on purpose: part of the message with which it must fail.
+    /// For a deliberately broken check, text that its failure message must contain.
     finds: Option<&'static str>,
-    /// Whether a failure that only the finer search finds fails a user's check.
+    /// Set by `Check::strict`. If true, a user's check also fails when only the finer search, which
+    /// samples extra context switches, finds a failure.
     pub is_strict: bool,
 }
 
@@ -38,7 +39,7 @@ impl Planned {
         }
     }
 
-    /// `None` if it was stopped.
+    /// Runs all searches of this check. Returns `None` if `stop` cancelled them.
     fn run(&self, progress: &dyn Fn(u64), stop: &AtomicBool) -> Option<Outcome> {
         let outcome = self.search(progress, stop)?;
         self.refine(outcome, progress, stop)
@@ -46,8 +47,9 @@ impl Planned {
 
     fn search(&self, progress: &dyn Fn(u64), stop: &AtomicBool) -> Option<Outcome> {
         let outcome = self.outcome(&self.run, progress, stop)?;
-        // A broken program can fail in several ways. The declared one may be the first in the order
-        // of the unbounded search.
+        // A deliberately broken program can fail in several ways, and the search order decides
+        // which failure is found first. After an unexpected failure, retry with only the plain
+        // unbounded search, which may reach the expected failure first.
         let failure = outcome.row.failure.as_ref();
         let is_other = |it: &Failure| it.drawing.is_some() && !it.message.contains(NO_PROGRESS);
         if self.finds.is_some()
@@ -76,14 +78,14 @@ impl Planned {
             Err(e) => return Some(row_of(blank, Err(e)).into()),
         };
         let mut row = if blank.is_sample() {
-            // The error output is its diagram.
+            // A simulator test's stderr is shown as its diagram, so do not also show it as output.
             places.output.clear();
             sampled(blank, ended, done.get())
         } else {
             row_of(blank, Ok(ended))
         };
         if let Some(threads) = places.threads {
-            // What ran replaces what the model declares.
+            // Report the observed number of threads instead of the declared number.
             row.sizes = many(threads.max(1) as u64, "thread");
         }
         row.bounds.append(&mut places.limits);
@@ -95,7 +97,7 @@ impl Planned {
             failure.message.extend(notes);
         }
         if row.level == "checker" {
-            // Its only diagram is the message once more.
+            // Drop the diagram of a checker self-test, because it would only repeat the message.
             for failure in [&mut row.failure, &mut row.found].into_iter().flatten() {
                 (failure.diagram, failure.drawing) = (None, None);
             }
@@ -104,13 +106,13 @@ impl Planned {
     }
 }
 
-/// The row of a simulated test, of which so many seeds `passed`.
+/// Fills in the row of a simulator test. `passed` is the number of seeds that passed.
 fn sampled(mut row: ModelRow, ended: Ended, passed: u64) -> ModelRow {
     row.seconds = ended.took.as_secs_f64();
     row.searched = Searched::of(passed, None);
     let (message, diagram) = match ended.said {
         Some(WorkerMessage::Found { .. }) => return row,
-        // The simulator prints the last events of each server.
+        // The simulator prints each server's last events to stderr, which serves as the diagram.
         Some(WorkerMessage::Broke { message, .. }) => (message, Some(ended.stderr)),
         _ => (format!("no result:\n{}", ended.stderr), None),
     };
@@ -122,10 +124,10 @@ fn sampled(mut row: ModelRow, ended: Ended, passed: u64) -> ModelRow {
     row
 }
 
-/// How the checks of one call run.
+/// Runs checks in parallel, and cancels the remaining checks when the run must stop early.
 #[derive(Default)]
 pub struct Batch {
-    /// Whether a finished check prints no line.
+    /// Suppresses the line that is normally printed when a check finishes.
     quiet: bool,
     fail_fast: bool,
     stop: AtomicBool,
@@ -142,7 +144,8 @@ impl Batch {
         }
     }
 
-    /// The outcomes in the order of `checks`, without those that an early end has left out.
+    /// Runs up to `at_once` checks at a time, and returns their outcomes in the order of `checks`.
+    /// If the batch stops early, the unfinished checks are omitted.
     pub fn run(&self, checks: &[Planned], at_once: usize) -> Vec<Outcome> {
         let names: Vec<&str> = checks.iter().map(|check| &check.row.name[..]).collect();
         let priority = |at: usize| {
@@ -154,7 +157,8 @@ impl Batch {
         };
         let job = |_, at: usize, progress: &dyn Fn(u64)| {
             let outcome = checks[at].run(progress, &self.stop)?;
-            // What hangs one check usually hangs many, and each would take the whole time limit.
+            // Stop after a hang even without `fail_fast`. A bug that hangs one check usually hangs
+            // many, and each of them would wait for the full timeout.
             if let Some(failure) = &outcome.row.failure
                 && (self.fail_fast || failure.message.contains(NO_PROGRESS))
             {

@@ -5,18 +5,18 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The record separator of ASCII.
+/// The marker for the start of an execution: the ASCII record separator.
 const MARK: char = '\u{1e}';
 
 static MARKS: AtomicBool = AtomicBool::new(false);
 
-/// From now on, this process marks its executions.
+/// Enables the markers in this process. Until this is called, `mark_execution` does nothing.
 pub fn mark_executions() {
     MARKS.store(true, Ordering::Relaxed);
 }
 
-/// An execution begins. A mark in the standard output stays in its buffer, but one in the error
-/// output costs a system call.
+/// Writes the marker for the start of an execution to stdout, and to stderr if `in_both_streams`.
+/// Marking stderr is optional because it is unbuffered, so each marker costs a system call.
 pub fn mark_execution(in_both_streams: bool) {
     if MARKS.load(Ordering::Relaxed) {
         print!("{MARK}");
@@ -26,10 +26,10 @@ pub fn mark_execution(in_both_streams: bool) {
     }
 }
 
-/// The lines of one stream since the last mark.
+/// Collects what the child has written to one stream since its latest execution began.
 pub(super) struct LastExecution {
     pub(super) text: String,
-    /// Whether the lines of all executions are printed.
+    /// Whether to also print every line as it arrives, for `--nocapture`.
     echoes: bool,
 }
 

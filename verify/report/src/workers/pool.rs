@@ -15,20 +15,21 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use crate::output::layout;
 use crate::output::words::thousands;
 
-/// Without a terminal, the running jobs are printed after this time without a line. The time then
-/// doubles, up to `MAX_QUIET`, so that the progress of a run takes few lines.
+/// When stderr is not a terminal, the running jobs are listed after this much time without output.
+/// The interval then doubles, up to `MAX_QUIET`, so that a long run does not flood the log.
 const QUIET: Duration = Duration::from_secs(10);
 const MAX_QUIET: Duration = Duration::from_secs(1_800);
 
 thread_local! {
-    /// The lines of progress, if this thread runs jobs.
+    /// The shared progress display. Set only on worker threads.
     static LINES: RefCell<Option<MultiProgress>> = const { RefCell::new(None) };
-    /// The line of its current job. It must be gone before the thread ends. Dropping a line joins
-    /// the thread that animates it, which hangs in a destructor of a thread-local on Windows.
+    /// The progress bar of this thread's current job. It must be cleared before the thread exits:
+    /// dropping a bar joins its ticker thread, and on Windows a join in a thread-local's destructor
+    /// hangs.
     static OWN_LINE: RefCell<Option<ProgressBar>> = const { RefCell::new(None) };
 }
 
-/// While `work` runs, the line of the current job shows this activity in place of a count.
+/// Runs `work` while the current job's progress bar shows `activity` instead of a count.
 #[doc(hidden)]
 pub fn with_activity<R>(activity: &'static str, work: impl FnOnce() -> R) -> R {
     let show = |text: &'static str| {
@@ -43,7 +44,7 @@ pub fn with_activity<R>(activity: &'static str, work: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Makes `line` that of this thread until `job` returns or panics.
+/// Sets `line` as this thread's progress bar while `job` runs, and clears it even if `job` panics.
 fn with_own_line<R>(line: &ProgressBar, job: impl FnOnce() -> R) -> R {
     OWN_LINE.set(Some(line.clone()));
     let result = catch_unwind(AssertUnwindSafe(job));
@@ -51,7 +52,7 @@ fn with_own_line<R>(line: &ProgressBar, job: impl FnOnce() -> R) -> R {
     result.unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-/// Prints a text of the current job above the lines of progress.
+/// Prints a message from the current job to stderr, above the progress bars.
 pub(super) fn print(text: &str) {
     let print = || eprintln!("{}", layout::wrap(text));
     LINES.with_borrow(|lines| match lines {
@@ -65,9 +66,11 @@ pub fn cores() -> usize {
     thread::available_parallelism().map_or(1, NonZero::get)
 }
 
-/// Runs `job` for each of `names`, at most `at_once` at a time and the largest by `size` first, and
-/// shows the progress. A job gets its slot, its index, and a function that reports its progress.
-/// The results are in the order of `names`. An empty text of `finished` is not printed.
+/// Runs `job` once for each of `names`, on up to `at_once` threads, and shows the progress. Jobs
+/// with the largest `size` start first. The results are returned in the order of `names`.
+///
+/// `job` receives the worker's number, its own index in `names`, and a progress callback.
+/// `finished` returns the line to print when a job ends, or an empty string to print nothing.
 pub fn spread<R: Send>(
     names: &[&str],
     at_once: usize,
@@ -79,7 +82,8 @@ pub fn spread<R: Send>(
     spread_on(Screen::new(names, unit, None), at_once, size, job, finished)
 }
 
-/// As [`spread`], but each job counts for the progress by its cost, unless all costs are zero.
+/// Like [`spread`], but the overall progress weights each job by its cost. If all costs are zero,
+/// the jobs count equally.
 pub(super) fn spread_by_cost<R: Send>(
     (names, costs): (&[&str], &[u64]),
     at_once: usize,
@@ -111,7 +115,8 @@ fn spread_on<R: Send>(
     run_jobs(screen, at_once, next, job, finished)
 }
 
-/// As [`spread`], but a free slot asks `next` for the index of its next job.
+/// Like [`spread`], but the caller decides the order. An idle worker calls `next` with its worker
+/// number to get the index of its next job.
 #[doc(hidden)]
 pub fn spread_in_order<R: Send>(
     names: &[&str],
@@ -176,18 +181,20 @@ fn run_jobs<R: Send>(
     all.into_iter().map(|(_, result)| result).collect()
 }
 
-/// A line for each job that runs; without a terminal, a line for each that has ended.
+/// The progress display. On a terminal, each running job has a live progress bar. Otherwise, a
+/// plain line is printed when a job finishes.
 struct Screen<'a> {
     names: &'a [&'a str],
     /// An estimate of the run time of each job, if there is one.
     costs: Option<&'a [u64]>,
     lines: MultiProgress,
-    /// It counts costs, or else jobs.
+    /// The overall progress bar. It sums the costs of the finished jobs, or counts the jobs if
+    /// there are no cost estimates.
     total: ProgressBar,
     ended: AtomicUsize,
     unit: String,
     live: bool,
-    /// The lines of the jobs that run.
+    /// The progress bars of the running jobs.
     running: Mutex<Vec<ProgressBar>>,
 }
 
@@ -227,7 +234,7 @@ impl<'a> Screen<'a> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Without a terminal, prints which jobs run.
+    /// Lists the running jobs if stderr is not a terminal, where progress bars would show them.
     fn remind(&self) {
         if !self.live {
             eprintln!("{}", layout::shortened(&self.reminder()));

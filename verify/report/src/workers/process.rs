@@ -16,17 +16,19 @@ use super::pool;
 use crate::diagram::Diagram;
 use crate::table::places::Places;
 
-/// How often the parent checks whether a process must end. Time without progress is counted in
-/// ticks, so a suspended machine causes no failure.
+/// How often the parent checks whether to kill a stalled or cancelled child. Stalls are measured by
+/// counting ticks instead of reading a clock, so suspending the machine does not fail a check.
 const TICK: Duration = Duration::from_millis(100);
 
-/// How long to wait for the error output of an ended process, whose children may keep it open.
+/// How long to wait for more stderr output after the child has exited. A timeout is needed because
+/// the child's own subprocesses may keep the pipe open.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// The parent waits up to this much longer, because a model reports its own hang with a diagram.
+/// How long past the stall limit the parent waits, at most, before it kills a child. This gives a
+/// hung model time to report the hang itself, with a diagram.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// The start of the message of a check that hangs.
+/// The prefix of the failure message for a check that hangs.
 #[doc(hidden)]
 pub const NO_PROGRESS: &str = "a thread spins or blocks: no progress";
 
@@ -48,7 +50,7 @@ pub fn stall_message(limit: Duration) -> String {
     format!("{NO_PROGRESS} for {seconds} s (BIGLOCK_STALL_SECONDS sets this limit). {cause}")
 }
 
-/// One line from a process that runs a search.
+/// A message from a search's child process to the parent, sent as one line of JSON.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum WorkerMessage {
     /// The number of executions so far.
@@ -57,45 +59,45 @@ pub enum WorkerMessage {
     Found {
         /// The number of executions, or of states.
         executions: u64,
-        /// For a search of states: the number of steps to the farthest one.
+        /// For an explicit-state search, the number of steps to the deepest state.
         depth: Option<u64>,
         /// Whether the search covered everything.
         exhausted: bool,
         /// How often each goal was reached.
         goals: BTreeMap<String, u64>,
     },
-    /// The first execution that reaches the wanted goal. It ends the search.
+    /// An execution reached the goal requested with `--draw`, so the search stopped.
     Reached {
-        /// The number of that execution, or of the states so far.
+        /// The number of executions or states searched so far.
         executions: u64,
         /// The diagram of the execution.
         diagram: Diagram,
     },
     /// An execution or a step broke a property.
     Broke {
-        /// The number of that execution, or of the states so far.
+        /// The number of executions or states searched so far.
         executions: u64,
-        /// For a search of states: the number of steps to the farthest state that was expanded.
+        /// For an explicit-state search, the number of steps to the deepest expanded state.
         depth: Option<u64>,
         /// How often each goal was reached so far.
         goals: BTreeMap<String, u64>,
-        /// The broken property.
+        /// The failure message.
         message: String,
         /// The diagram of the execution.
         diagram: Diagram,
     },
 }
 
-/// A line from a process with a text for the user, who sees it at once.
+/// A hint from the child process, which the parent prints immediately.
 #[derive(Serialize, Deserialize)]
 struct Advice {
     advice_of_the_search: String,
 }
 
-/// How a process ended.
+/// The outcome of a child process.
 #[derive(Clone, Debug)]
 pub struct Ended {
-    /// Its last message, if that was a result.
+    /// The result that the child sent, or `None` if it ended without sending a result.
     pub said: Option<WorkerMessage>,
     /// Its standard error output.
     pub stderr: String,
@@ -113,7 +115,8 @@ pub struct Run {
 }
 
 impl Run {
-    /// Runs the search of this name. `program` is this program, possibly built with a planted bug.
+    /// Prepares to run the search `name` in `program`. That is either the current executable, or a
+    /// build of it with a planted bug.
     pub fn of(program: &Path, name: &str) -> Run {
         Run {
             program: program.into(),
@@ -128,12 +131,13 @@ impl Run {
         self
     }
 
-    /// Sets the number of threads, in addition to those of the model.
+    /// Sets the number of worker threads for an explicit-state search. This does not affect the
+    /// threads of a loom model.
     pub fn threads(self, many: usize) -> Run {
         self.with(&["--threads", &many.to_string()])
     }
 
-    /// Draws the first execution that reaches this goal, instead of searching all.
+    /// Makes the search stop at the first execution that reaches `goal`, and draw that execution.
     pub fn reaching(self, goal: &str) -> Run {
         self.with(&["--reaching", goal])
     }
@@ -153,7 +157,8 @@ impl Run {
         Run { echoes, ..self }
     }
 
-    /// Runs a user's check. If that moves its clocks, it runs again with `--scripted`.
+    /// Prepares to run a user's check. If the check turns out to advance the clocks itself, it is
+    /// restarted with `--scripted`, in which timeouts do not expire on their own.
     #[doc(hidden)]
     pub fn of_user(program: &Path, name: &str) -> Run {
         Run {
@@ -162,19 +167,22 @@ impl Run {
         }
     }
 
-    /// A user's check without bounded searches and late replies. `None` for any other run.
+    /// Returns a variant of this run that skips the searches with a preemption bound or delayed
+    /// replies. Returns `None` unless this is a user's check.
     pub(super) fn plain(&self) -> Option<Run> {
         self.is_users.then(|| self.clone().with(&["--plain"]))
     }
 
-    /// Only the finer search of a user's check. It is not repeated in another mode.
+    /// Returns a variant of a user's check that runs only the finer search, which samples extra
+    /// context switches. Clearing `is_users` disables the automatic reruns with `--scripted` and
+    /// `--plain`.
     pub(super) fn finer(&self, budget: u64, is_scripted: bool) -> Run {
         let mut run = self.clone().with(&["--finer", &budget.to_string()]);
         run.is_users = false;
         run.with(if is_scripted { &["--scripted"] } else { &[] })
     }
 
-    /// Runs the simulated test of this name, with these seeds.
+    /// Makes this run a simulator test with the seeds `from..=to`.
     #[doc(hidden)]
     pub fn seeds(self, from: u64, to: u64) -> Run {
         self.with(&["--child-seeds", &format!("{from}-{to}")])
@@ -190,9 +198,10 @@ impl Run {
         }
     }
 
-    /// Runs the process to its end, or until it has reported no progress for some minutes.
+    /// Spawns the child process and waits for its result. The child is killed if it reports no
+    /// progress for too long, by default about two minutes.
     ///
-    /// It removes [loom's environment variables](loom_variables).
+    /// The child does not inherit [loom's environment variables](loom_variables).
     ///
     /// # Errors
     /// If the process cannot be started.
@@ -201,7 +210,8 @@ impl Run {
         Ok(ended.ok_or(std::io::ErrorKind::Interrupted)?.0)
     }
 
-    /// As [`Run::start`], with the places that the process reports. `None` if `stop` was set.
+    /// Like [`Run::start`], but also returns the source locations that the child reported. Returns
+    /// `None` if `stop` cancelled the run.
     pub(super) fn watch(
         &self,
         progress: impl Fn(u64),
@@ -281,7 +291,10 @@ impl Run {
         } else if message.is_none() {
             stderr += &status.to_string();
         }
-        // A timeout may have failed the check before any of its threads moved a clock.
+        // A user's check that advances the clocks itself must be rerun with `--scripted`, so that
+        // timeouts do not expire on their own. Such a timeout may also have failed the check before
+        // it first advanced a clock. In that case, rerun it as a probe, and use the probe's result
+        // only if the check does advance a clock.
         if self.is_users && (places.moves_clocks || places.has_timeout) {
             let mut again = Run {
                 is_users: false,
@@ -317,13 +330,14 @@ impl Run {
     }
 }
 
-/// The variables of loom that are set. No search gets them, because they could limit it.
+/// Returns the names of the `LOOM_*` environment variables that are set. They are removed from each
+/// child's environment, because they could restrict its search.
 pub fn loom_variables() -> Vec<String> {
     let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
     names.filter(|name| name.starts_with("LOOM_")).collect()
 }
 
-/// The lines of a pipe, which a thread reads until the pipe is closed.
+/// Spawns a thread that reads `pipe` until it closes, and sends each line to the returned channel.
 fn lines(pipe: Option<impl Read + Send + 'static>) -> std::io::Result<Receiver<String>> {
     let pipe = BufReader::new(pipe.ok_or(std::io::ErrorKind::BrokenPipe)?);
     let (sender, receiver) = unbounded();
@@ -339,13 +353,14 @@ pub fn send(message: &WorkerMessage) {
     send_line(message);
 }
 
-/// Sends the places of a model to the parent process. Call it before the result is sent.
+/// Sends a model's source locations to the parent process. Call this before sending the result,
+/// because the parent stops reading at the result.
 #[doc(hidden)]
 pub fn send_places(places: &Places) {
     send_line(places);
 }
 
-/// Lets the parent process print this text while the search runs.
+/// Asks the parent process to print a hint immediately, while the search continues.
 #[doc(hidden)]
 pub fn send_advice(advice_of_the_search: String) {
     send_line(&Advice {
@@ -359,8 +374,8 @@ fn send_line(message: &impl Serialize) {
         Ok(line) => line,
         Err(e) => format!("{e}"),
     };
-    // The code under test may have begun a line. If the parent process is gone, nothing is left to
-    // do.
+    // Start with a newline, because the code under test may have printed an unterminated line. If
+    // the pipe is broken, the parent is gone and nobody needs the result, so exit.
     if writeln!(out, "\n{line}")
         .and_then(|()| out.flush())
         .is_err()

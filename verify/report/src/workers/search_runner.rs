@@ -10,8 +10,8 @@ pub fn is_of_threads(row: &ModelRow) -> bool {
     matches!(row.searched, Searched::Executions { .. })
 }
 
-/// Runs the searches, at most `at_once` at a time and the largest by `size` first, and shows the
-/// progress. `run` returns the row of one search.
+/// Runs up to `at_once` searches at a time and shows their progress. Searches with the largest
+/// `size` start first. `run` performs the search with the given index and returns its row.
 pub fn run_all(
     names: &[&str],
     at_once: usize,
@@ -23,7 +23,7 @@ pub fn run_all(
     spread(names, at_once, unit, size, job, finished_line)
 }
 
-/// The line that shows the end of a check while others still run.
+/// Formats the progress line that is printed when a check finishes.
 pub(super) fn finished_line(row: &ModelRow) -> String {
     let verdict = match (row.passed(), &row.found) {
         (false, _) => "FAILED",
@@ -37,7 +37,7 @@ pub(super) fn finished_line(row: &ModelRow) -> String {
     )
 }
 
-/// Fills in the row with the result of its process.
+/// Fills in `row` with the result of the search's child process.
 pub fn row_of(mut row: ModelRow, ended: std::io::Result<Ended>) -> ModelRow {
     match ended {
         Err(e) => row.fail(format!("cannot start the process of this search: {e}")),
@@ -87,7 +87,7 @@ pub fn row_of(mut row: ModelRow, ended: std::io::Result<Ended>) -> ModelRow {
     row
 }
 
-/// Prints each failure with its diagram, and with `show` each expected failure, too.
+/// Prints each failure with its diagram. If `show` is set, also prints the expected failures.
 pub fn print_diagrams(rows: &[ModelRow], show: bool) {
     for row in rows {
         let shown = row.failure.as_ref().or(row.found.as_ref().filter(|_| show));

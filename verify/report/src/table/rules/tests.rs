@@ -67,11 +67,12 @@ fn every_bug_and_every_test_of_the_paper_stands_for_a_rule() {
     }
 }
 
-/// The rule "a" with a planted bug, and the rule "b".
+/// Two rules as JSON: "a" has a planted bug, and "b" has a test file.
 const TWO: &str = r#"[{"id": "a", "rule": "first", "source": "x.", "bugs": ["K1"]},
     {"id": "b", "rule": "second", "source": "y.", "tests": ["x.rs"]}]"#;
 
-/// These two rules, with checks that each have a name and rules.
+/// Returns the rules of `TWO` with the given checks attached. Each check is a (name, rule IDs)
+/// pair.
 fn declare(checks: &[(&'static str, &'static [&'static str])]) -> Result<Vec<Rule>, String> {
     let declared = checks.iter().map(|&(name, rules)| Declared {
         name,

@@ -13,7 +13,8 @@ const BLOCKED: &str = "the finer search ends early, because a thread polls or bl
     in a `Monitor` instead";
 
 impl Planned {
-    /// Runs the finer search, if the check has one. `None` if it was stopped.
+    /// Runs the finer search if it applies to this check, and merges its result into `outcome`.
+    /// Returns `None` if `stop` cancelled the search.
     pub(super) fn refine(
         &self,
         mut outcome: Outcome,
@@ -60,7 +61,7 @@ impl Planned {
     }
 }
 
-/// The failure of a finer search as a limit of the verdict, in one line.
+/// Formats a failure of the finer search as a one-line caveat for the verdict.
 fn limit(finer: &Outcome) -> String {
     let failure = finer.row.failure.as_ref();
     let message = failure.map_or("", |failure| match &failure.drawing {
