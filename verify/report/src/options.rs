@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn no_job_at_a_time_is_refused_with_a_word_on_what_to_write() {
+    fn an_invalid_job_count_is_rejected_with_a_hint() {
         for (jobs, expected) in [
             ("0", "greater than 0"),
             ("-1", ""),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bug_is_asked_for_by_its_id_in_any_letters_or_by_its_title() {
+    fn a_filter_matches_a_bugs_id_or_title_ignoring_case() {
         let wanted = |args: &[&str]| {
             let options = parse(args).unwrap();
             [("K1", "a call"), ("K10", "a wake-up"), ("C1", "Figure 8")]

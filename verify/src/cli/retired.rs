@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn cases_of_schedules_become_those_of_seeds() {
+    fn schedules_cases_is_translated_to_the_seed_tests() {
         for (arguments, now) in [
             ("--run-ignored all -j 2", "--run-ignored all -j 2"),
             ("--partition hash:1/4", "--partition hash:1/4"),
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn other_commands_stay() {
+    fn current_commands_are_not_translated() {
         for line in ["", "votes --show", "bugs --also", "labs schedules"] {
             assert!(replace(line).unwrap().is_none(), "{line}");
         }

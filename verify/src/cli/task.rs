@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_are_a_range_or_one_alone() {
+    fn seeds_parse_as_a_range_or_a_single_number() {
         assert_eq!(parse_seeds("1-25"), Ok(1..=25));
         assert_eq!(parse_seeds("7"), Ok(7..=7));
         for wrong in ["", "-", "1-", "-3", "a", "9-8"] {

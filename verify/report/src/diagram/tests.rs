@@ -198,7 +198,7 @@ fn a_quote_may_lack_the_name_of_the_lock() {
 /// The last line of each planted bug's diagram must make sense to someone who knows only the Raft
 /// paper, so it must not contain Rust syntax or source paths.
 #[test]
-fn no_sentence_has_the_notation_of_the_program() {
+fn closing_sentences_contain_no_rust_syntax() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let files = crate::folder::list(&root.join("verify/bugs/drawings"), &["json"]).unwrap();
     let mut read = 0;

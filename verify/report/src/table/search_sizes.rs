@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_model_that_is_gone_is_missed_and_one_that_failed_is_not_blessed() {
+    fn a_removed_model_is_reported_and_a_failed_model_is_not_blessed() {
         let mut golden = Golden::parse("gone 3\nmodel 10\n");
         assert_eq!(golden.missing(&[row(10, true, 1)]), ["gone"]);
         let mut failed = row(7, false, 1);

@@ -291,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_begin_and_the_results_keep_their_order() {
+    fn the_largest_jobs_start_first_and_results_keep_their_order() {
         let begun = std::sync::Mutex::new(Vec::new());
         let job = |_, at: usize, _: &dyn Fn(u64)| {
             begun.lock().unwrap().push(at);
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_keeps_no_line_after_its_job() {
+    fn a_thread_keeps_no_progress_bar_after_its_job() {
         let has_line = || OWN_LINE.with_borrow(Option::is_some);
         let finished = |_: &bool| {
             assert!(!has_line());
