@@ -26,7 +26,7 @@ pub fn find(arguments: &Arguments) -> Result<Vec<Test>, String> {
     let programs = compile(&arguments.cargo)?;
     let mut all = Vec::new();
     for (folder, program) in programs {
-        for name in names(&program)? {
+        for name in runnable_names(&program)? {
             let (folder, program) = (folder.clone(), program.clone());
             all.push(Test {
                 folder,
@@ -45,7 +45,8 @@ pub fn find(arguments: &Arguments) -> Result<Vec<Test>, String> {
             .collect();
         let why = nothing_is_called(&arguments.filter, false, &names);
         return Err(format!(
-            "no test{why} `cargo test -- --list` lists all tests"
+            "no test{why} `cargo test -- --list` lists all tests, but those with `#[ignore]` \
+             cannot be repeated"
         ));
     }
     Ok(found)
@@ -127,10 +128,20 @@ fn text(message: &str, field: &str) -> Option<String> {
     }
 }
 
-/// Lists the names of the tests in a test binary.
-fn names(program: &Path) -> Result<Vec<String>, String> {
+/// Lists the tests in a test binary, except those with `#[ignore]`. The binary would skip such a
+/// test and exit successfully, which would count as a pass.
+fn runnable_names(program: &Path) -> Result<Vec<String>, String> {
+    let ignored = names(program, &["--ignored"])?;
+    let mut all = names(program, &[])?;
+    all.retain(|name| !ignored.contains(name));
+    Ok(all)
+}
+
+/// Lists the names of the tests that `options` select in a test binary.
+fn names(program: &Path, options: &[&str]) -> Result<Vec<String>, String> {
     let output = Command::new(program)
         .args(["--list", "--format", "terse"])
+        .args(options)
         .stdin(Stdio::null())
         .output()
         .map_err(|why| format!("cannot start {}: {why}", program.display()))?;
@@ -142,6 +153,18 @@ fn names(program: &Path) -> Result<Vec<String>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[ignore = "only an input for the next test"]
+    fn example_of_an_ignored_test() {}
+
+    #[test]
+    fn ignored_tests_are_not_repeated() {
+        let names = runnable_names(&std::env::current_exe().unwrap()).unwrap();
+        let has = |test| names.iter().any(|name| name.ends_with(test));
+        assert!(has("ignored_tests_are_not_repeated"), "{names:?}");
+        assert!(!has("example_of_an_ignored_test"), "{names:?}");
+    }
 
     #[test]
     fn only_test_programs_are_taken_from_the_messages_of_cargo() {
