@@ -21,9 +21,9 @@ pub enum Kind {
     Pause,
     /// Cut all links of a node
     Isolate,
-    /// A node sends and receives nothing
+    /// A node can send, but receives nothing
     Deaf,
-    /// A node receives and sends nothing
+    /// A node can receive, but its own messages are lost
     Mute,
     /// Cut the links between two groups of nodes and clients
     Split,
