@@ -107,8 +107,8 @@ impl Sim {
     /// Asks a node to take a snapshot. Returns `None` if the node is not running.
     pub fn snapshot(&mut self, id: NodeId) -> Option<Ticket> {
         let (ticket, responder) = self.context.ticket(Outcome::Snapshot);
-        let result = self.call(id, |shared, _| shared.want_snapshot(responder))?;
-        result.is_ok().then_some(ticket)
+        let result = self.call(id, |shared, _| shared.want_snapshot(responder));
+        self.settled(ticket, result).ok()
     }
 
     pub(super) fn call<T>(

@@ -119,7 +119,8 @@ fn combine(world: &World, receive: Receive) {
         let at = |word| words.iter().position(|other| *other == word);
         let joe = at("hello from Joe");
         let (hello, bye) = (at("hello from Ann"), at("bye from Ann"));
-        assert!(joe.is_some() && hello < bye, "a word is lost: {words:?}");
+        let is_complete = joe.is_some() && hello.is_some() && hello < bye;
+        assert!(is_complete, "a word is lost: {words:?}");
         there.reached(if joe < hello {
             "Joe is first"
         } else {

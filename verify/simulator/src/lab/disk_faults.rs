@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use biglock::NodeId;
-
 use super::cluster::BUDGET;
 use super::load::{busy, conclude};
 pub use super::retired::disk_faults::*;
@@ -25,11 +23,9 @@ pub fn the_leaders_disk_stalls(seed: u64) {
     let after = cluster.sim.now().since(before);
     // Allow three election timeouts for the leader to step down, plus the time for an election.
     assert!(after < Duration::from_millis(3500), "{after:?}");
-    let others: Vec<NodeId> = cluster.ids();
     let committed = cluster.sim.last_committed();
     let go_on = |sim: &Sim| sim.last_committed() > committed + 10;
     assert!(cluster.sim.run_until(2 * BUDGET, go_on));
-    assert!(others.len() == 3);
     cluster.sleep(Duration::from_secs(5));
     conclude(cluster);
 }

@@ -197,6 +197,7 @@ pub fn speed(seed: u64) {
     assert!(cluster.sim.run_until(limit, done));
     let each = cluster.sim.now().since(start) / 1000;
     assert!(each < Duration::from_millis(17), "{each:?} each");
+    check(&mut cluster.sim);
     cluster.finish();
 }
 
