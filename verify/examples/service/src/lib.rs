@@ -121,7 +121,7 @@ impl Account {
     /// is unknown, retries once with the same sequence number, so that a duplicate is detected.
     ///
     /// # Errors
-    /// If the last attempt was rejected or lost, or its outcome is unknown.
+    /// If the command was rejected or lost, or its outcome is unknown.
     pub fn deposit_once(
         &self,
         outside: &mut Outside,
@@ -135,7 +135,8 @@ impl Account {
             command: Command::Deposit(amount).encode(),
         };
         let reply = match self.ask(call.clone()) {
-            Err(Failed::Undecided(Undecided::Unknown)) => self.ask(call),
+            // Even if the retry is rejected or lost, the first attempt may have run.
+            Err(unknown @ Failed::Undecided(Undecided::Unknown)) => self.ask(call).or(Err(unknown)),
             known => known,
         };
         let receipt = match reply? {

@@ -72,6 +72,13 @@ const CHECKS: &[Check] = &[
     )
     .finds("was wanted once, and made twice"),
     Check::new(
+        "retry-refused",
+        "a deposit that reached the log is never reported as refused, even if its retry is",
+        3,
+        retry_refused,
+    )
+    .reaches(&["in doubt", "refused"]),
+    Check::new(
         "deposed",
         "the node loses its leadership and stops at any moment: a reported payment was made, and every client gets a result",
         3,
@@ -216,6 +223,30 @@ fn given_up(scenario: &Scenario) {
         Err(Failed::Undecided(Undecided::Unknown)) => there.reached("given up"),
         Err(_) => there.reached("shut down"),
         Ok(receipt) => panic!("there are no replies: {receipt:?}"),
+    });
+    let there = scenario.clone();
+    scenario.thread("time", move |outside| {
+        there.pass_time(outside, Time::from_millis(600));
+        assert!(node.shutdown().is_ok());
+    });
+}
+
+fn retry_refused(scenario: &Scenario) {
+    let node = scenario.leader(Setup::default().silent().upkeep(), Vault::default());
+    let account = account_on(scenario, node.clone());
+    let before = node.status().last_log.index;
+    let (there, leader) = (scenario.clone(), node.clone());
+    // Nothing is committed without replies, so the session need not exist.
+    scenario.thread("ann", move |outside| {
+        match account.deposit_once(outside, 1, 10) {
+            Err(Failed::Refused(_)) => {
+                let is_logged = leader.status().last_log.index > before;
+                assert!(!is_logged, "a refused deposit is in the log");
+                there.reached("refused");
+            }
+            Err(Failed::Undecided(_)) => there.reached("in doubt"),
+            Ok(receipt) => panic!("there are no replies: {receipt:?}"),
+        }
     });
     let there = scenario.clone();
     scenario.thread("time", move |outside| {
