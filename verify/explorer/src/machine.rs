@@ -626,7 +626,8 @@ impl Step<'_> {
     ///
     /// `Raft::count_votes` needs the `Ballot` that `Raft::campaign` returned. That ballot was
     /// discarded, because search states must be cloneable and a `Ballot` is not. Only a campaign
-    /// can create a ballot, so `ballot` gets an equal one by letting a throwaway node campaign.
+    /// can create a ballot, so `ballot` gets an equal one by letting a throwaway node campaign
+    /// with the same term and attempt number.
     fn count(&mut self) -> Result<(), String> {
         let Some((term, attempt)) = self.machine.raft.campaign_running() else {
             return Ok(());

@@ -104,7 +104,7 @@ impl Sim {
         result.ok_or(None)?.map_err(Some)
     }
 
-    /// Asks a node to take a snapshot. Returns `None` if the node is not running.
+    /// Asks a node to take a snapshot. Returns `None` if the node is down, paused or stopped.
     pub fn snapshot(&mut self, id: NodeId) -> Option<Ticket> {
         let (ticket, responder) = self.context.ticket(Outcome::Snapshot);
         let result = self.call(id, |shared, _| shared.want_snapshot(responder));

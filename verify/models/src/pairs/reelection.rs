@@ -127,8 +127,8 @@ fn clients(world: &World) {
     history.check();
 }
 
-/// Runs one history with a membership change or a leadership transfer. A leader accepts only one of
-/// these at a time, so each history uses a single kind of call.
+/// Explores a separate history for each kind of membership change or leadership transfer, because a
+/// leader accepts only one of these at a time.
 fn operators(world: &World) {
     let call = world.choose(async_calls().filter(|call| call.effect != Effect::Nothing));
     let (followers, delay) = world.choose([

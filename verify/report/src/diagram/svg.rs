@@ -111,7 +111,8 @@ impl Repeated {
     /// The maximum length of a repeated sequence, in rows.
     const LONGEST: usize = 24;
 
-    /// Detects whether the rows just before `from` are repeated at least twice, starting at `from`.
+    /// Detects whether the last few rows before `from` (at most `LONGEST`) are repeated at least
+    /// twice, starting at `from`.
     fn find(rows: &[Row], from: usize) -> Option<Repeated> {
         (1..=from.min(Repeated::LONGEST)).find_map(|many| {
             let pattern = &rows[from - many..from];
