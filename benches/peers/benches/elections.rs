@@ -1,5 +1,4 @@
-//! Compares the election latency of Biglock and raft-rs over UDP with each other and with a lower
-//! bound.
+//! Compares Biglock's election latency over UDP with that of raft-rs, and with a lower bound.
 
 use std::process::ExitCode;
 

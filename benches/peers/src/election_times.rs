@@ -19,7 +19,8 @@ use crate::raft_rs::elections::Elections;
 /// fewer samples instead of a very long run.
 const ROW_LIMIT: Duration = Duration::from_secs(60);
 
-/// Runs one election. Returns the time until a majority knows the leader, or why it was invalid.
+/// A closure that runs one election on one of the compared implementations. It returns the time
+/// until a majority knows the leader, or the reason why the election was invalid.
 type Contestant<'a> = &'a mut dyn FnMut() -> Result<Duration, Rejected>;
 
 /// The median times until a majority knows the leader, in nanoseconds.
@@ -37,8 +38,8 @@ pub struct ElectionTimes {
 }
 
 impl ElectionTimes {
-    /// Takes up to `elections` samples each of Biglock, raft-rs and the two bare-socket baselines,
-    /// alternating between the four.
+    /// Measures Biglock, raft-rs and the two baselines (`floor` and `hand_offs`) in turn, taking up
+    /// to `elections` samples of each.
     ///
     /// # Errors
     /// If too many elections are invalid.
@@ -137,9 +138,11 @@ fn campaigned_again() -> Rejected {
     Rejected("raft-rs had to campaign again".into())
 }
 
-/// Runs the contestants in turns of one election each, until there are `turns` samples or the time
-/// `limit` has passed. If any election is invalid, its whole turn is discarded. Returns each
-/// contestant's latencies in nanoseconds, and its number of invalid elections.
+/// Samples the election latency of each contestant. In one *turn*, every contestant runs one
+/// election. If any of those elections is invalid, the whole turn is discarded. Sampling stops
+/// after `turns` valid turns, or once `limit` has elapsed.
+///
+/// Returns each contestant's latencies in nanoseconds, and its number of invalid elections.
 ///
 /// Fails if invalid elections outnumber valid turns by `MAX_REJECTED`, or if no turn was valid
 /// within `limit`.

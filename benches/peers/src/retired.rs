@@ -10,8 +10,8 @@ pub const OPENRAFT: &str = "openraft 0.9 is retired from these benchmarks: runni
 /// The ways in which a benchmark filter, which is a regular expression, may spell version 0.9.
 const VERSIONS: [&str; 3] = ["0.9", r"0\.9", "0.(9|10)"];
 
-/// Suffixes of the criterion options whose value may contain `0.9`, as in `--confidence-level 0.9`.
-/// Such a value must not be mistaken for a benchmark filter.
+/// Some criterion options can have `0.9` in their value, as in `--confidence-level 0.9`. Such a
+/// value must not be mistaken for a benchmark filter. These suffixes identify those options.
 const OPTIONS: [&str; 7] = [
     "-b",
     "-s",

@@ -21,8 +21,8 @@ use crate::{biglock, raft_rs};
 /// The number of elections in each row.
 const ELECTIONS: usize = 1000;
 
-/// A throughput row has `TURNS` runs per library. With one command in flight, each run commits
-/// `COMMANDS` commands.
+/// For each throughput row, each library is measured `TURNS` times. One measurement commits
+/// `COMMANDS` commands, or ten times as many if several commands are in flight.
 const COMMANDS: u64 = 2000;
 const TURNS: usize = 40;
 
@@ -116,8 +116,8 @@ fn end_and_unit(elections: usize) -> String {
     format!("until a majority knows the leader; microseconds, medians of {elections}")
 }
 
-/// Measures and prints the tables of the target `raft_rs`: the parts that the command line names,
-/// or all if it names none.
+/// Measures and prints the tables of the `raft_rs` bench target. Command-line arguments can select
+/// parts of the benchmark. By default, all parts run.
 pub fn beside_raft_rs(scratch: &Path) -> ExitCode {
     if has_flag("--list") {
         return ExitCode::SUCCESS;
@@ -139,7 +139,8 @@ pub fn beside_raft_rs(scratch: &Path) -> ExitCode {
         rows.extend(with_default_datagrams(&table));
     }
     if runs_busy {
-        // These rows are disturbed on purpose, so they do not trigger the busy-machine warning.
+        // This part loads the CPUs on purpose. Its results are not added to `rows`, so that their
+        // noise does not trigger the warning about a busy machine.
         busy_cores::compare(scratch, &mut failed);
     }
     print!("{}", Load::since(begin).note(&rows));
@@ -213,9 +214,11 @@ fn many_in_flight(table: &Table) -> [Turns; 2] {
     [64, 1000].map(|in_flight| udp_commit_row(table, biglock, in_flight))
 }
 
-/// Compares throughput with Biglock's `max_datagram` at its default of 1,200 bytes. raft-rs still
-/// uses 60,000-byte datagrams. Limiting raft-rs too would favour Biglock, which on loopback sends
-/// large messages in fragments of up to 32,000 bytes even by default.
+/// Compares throughput with Biglock's `max_datagram` at its default of 1,200 bytes.
+///
+/// raft-rs keeps its 60,000-byte datagrams, because a 1,200-byte limit would be unfair to it. On
+/// loopback, Biglock sends large messages in fragments of up to 32,000 bytes, even with the default
+/// setting.
 fn with_default_datagrams(table: &Table) -> [Turns; 3] {
     println!("\nCOMMITS as above over UDP, with Biglock's default max_datagram; raft-rs unchanged");
     println!("{}", table.heading());
@@ -237,7 +240,8 @@ fn commit_row(table: &Table, label: &str, peer: Start, biglock: Start, in_flight
 
 /// Starts a cluster of each library, and measures their throughput alternately, `turns` times.
 fn commit_rates(peer: Start, biglock: Start, in_flight: usize, turns: usize) -> Turns {
-    // Batched commands commit much faster, so a run needs more of them.
+    // With several commands in flight, batching makes commits much faster. Use more commands then,
+    // so that a run lasts long enough to measure.
     let commands = COMMANDS * if in_flight == 1 { 1 } else { 10 };
     let mut comparison = Comparison::new(peer, biglock, in_flight);
     for _ in 0..turns {

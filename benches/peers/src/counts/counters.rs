@@ -16,7 +16,8 @@ use super::job::{Job, MARK, Reading, Report};
 /// the benchmark.
 pub(super) const ABSENT: &str = "is not in the PATH";
 
-/// A count broken down by function, by system call, or by kind of allocation or context switch.
+/// Event counts by name. Depending on what is counted, each key is a function, a system call, a
+/// kind of allocation or a kind of context switch.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Profile(BTreeMap<String, f64>);
 
@@ -148,9 +149,12 @@ fn run(command: &mut Command) -> Result<Report, String> {
     })
 }
 
-/// Computes the counts per operation: `(work interval - idle interval) / operations` for each valid
-/// round, and then the interquartile mean of the rounds. The highest and lowest quarters are
-/// dropped because a stall of the machine can shift work into the wrong interval.
+/// Computes the counts per election or commit. For each valid round, the counts of the idle
+/// interval are subtracted from those of the work interval, and divided by the number of
+/// operations.
+///
+/// The result is the interquartile mean of the rounds. The outliers are dropped because a stall of
+/// the machine can shift work into the wrong interval.
 fn per_operation(intervals: &[Profile], operations: &[u64]) -> Result<Profile, String> {
     if intervals.len() != 3 * operations.len() {
         return Err(format!("the tool did not see each call of {MARK}"));
@@ -211,9 +215,9 @@ fn instructions(dump: &str) -> Profile {
     profile
 }
 
-/// Counts the system calls in a log of `strace -f`, with one profile for each interval that a
-/// `MARK` call ends. A call belongs to the interval in which it returns. Failed calls are counted
-/// separately, under names such as `recvfrom: EAGAIN`.
+/// Counts the system calls in a log of `strace -f`. The log is split into intervals at each `MARK`
+/// call, and the result has one profile per interval. A system call belongs to the interval in
+/// which it returns. Failed calls are counted separately, under names such as `recvfrom: EAGAIN`.
 fn system_calls(log: &str) -> Vec<Profile> {
     let (mut intervals, mut interval) = (Vec::new(), Profile::default());
     let mut unfinished = BTreeMap::new();

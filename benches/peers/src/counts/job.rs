@@ -145,8 +145,9 @@ impl Job {
     fn biglock_elections(&self, setup: Setup, scratch: &Path, report: &mut Report) {
         let warm_cluster = || {
             let mut cluster = Cluster::start(setup, scratch);
-            // Warm up: let each node lead once. An invalid election can be ignored here, because
-            // the next measured round then fails too, and replaces the cluster.
+            // Warm up: let each node lead once. Errors can be ignored here. If the cluster is
+            // broken, the next measured election fails too, and the loop below starts a new
+            // cluster.
             let _ = (0..setup.nodes).try_for_each(|_| cluster.elect().map(drop));
             cluster
         };

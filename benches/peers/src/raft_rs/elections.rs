@@ -49,8 +49,8 @@ pub struct Elections {
 /// When the nodes learned of the current leader.
 struct Progress {
     known: Vec<AtomicU64>,
-    /// For each node, the latest term in which it knows the leader. A node updates its entry only
-    /// after finishing the disk writes of the step in which it learned of that leader.
+    /// For each node, the latest term whose leader the node knows. On learning of a new leader, a
+    /// node first finishes its pending disk writes, and only then stores the term here.
     terms: Vec<AtomicU64>,
     waiter: Thread,
 }

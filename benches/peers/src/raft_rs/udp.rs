@@ -225,7 +225,8 @@ impl Member {
 pub(super) struct Wire {
     pub(super) socket: UdpSocket,
     members: Vec<SocketAddr>,
-    /// One datagram per member; empty if there are no messages for it.
+    /// The datagram being assembled for each member. It is empty if no messages are queued for that
+    /// member.
     outgoing: Vec<Vec<u8>>,
 }
 

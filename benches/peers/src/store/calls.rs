@@ -19,7 +19,8 @@ pub(super) struct Requests {
     row: Row,
     time: Duration,
     begin: OnceLock<Moment>,
-    /// The next key, when writing every key once to fill the store. If `None`, keys are random.
+    /// The number of the next key to write, if this run fills the store by writing every key once.
+    /// `None` if the run picks keys at random.
     next_key: Option<AtomicUsize>,
     /// Random bytes. Each written value is a slice of them at a random offset.
     random: Bytes,

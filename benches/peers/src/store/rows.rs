@@ -68,7 +68,8 @@ pub(super) fn select(filters: &[String]) -> Result<Vec<Row>> {
 impl Row {
     fn matches(self, filter: &str) -> bool {
         let (name, filter) = (self.to_string(), filter.trim_end_matches('/'));
-        // `put/100000/8` is a row's full name, so it must not also select `put/100000/8/keys`.
+        // The filter `put/100000/8` names exactly one row. Do not let it also match that row's
+        // authenticated variant, `put/100000/8/keys`.
         let rest = name.strip_prefix(filter).filter(|rest| *rest != "/keys");
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }

@@ -1,6 +1,6 @@
 //! Gives each node its own share of CPU time, as if it had its own machine. Each node runs in a
-//! separate session, which Linux schedules as one group. Otherwise, every node thread would compete
-//! with the threads of all clients.
+//! separate Unix session, because Linux's autogroup scheduling divides CPU time between sessions.
+//! Otherwise, every node thread would compete with the threads of all clients.
 
 use std::fs;
 use std::path::Path;
@@ -42,8 +42,9 @@ pub(super) fn check_scheduler(read: impl Fn(&Path) -> Option<String>) -> Result<
     };
     let groups = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
     let schedules = |line: &str| match Vec::from_iter(line.splitn(3, ':'))[..] {
-        // In cgroup v2, a `cpu.weight` file shows that a group uses the CPU controller. The host's
-        // root group has no such file, but a group that a container sees as its root can have one.
+        // In cgroup v2, a group uses the CPU controller if it has a `cpu.weight` file. Check all
+        // ancestors, including `/`. The host's root group never has this file, but inside a
+        // container `/` may be an ordinary group that does.
         [_, "", group] => Path::new(group).ancestors().any(has_weight),
         [_, controllers, group] => group != "/" && controllers.split(',').any(|it| it == "cpu"),
         _ => false,

@@ -1,8 +1,8 @@
 //! Compares Biglock with raft-rs while one busy thread per core competes for the CPUs.
 //!
-//! These results differ widely from one cluster to the next, so each row measures several fresh
-//! clusters and prints their range. Only UDP is measured, because raft-rs on channels would yield a
-//! whole time slice for each commit.
+//! The results vary widely between clusters, so each row measures several fresh clusters and prints
+//! the lowest and highest result. Only UDP is measured. Over channels, the raft-rs threads would
+//! yield the CPU to a busy thread, and lose a whole time slice on each commit.
 
 use std::path::Path;
 use std::thread::available_parallelism;
@@ -21,8 +21,9 @@ const CLUSTERS: usize = 5;
 /// The number of throughput samples of each cluster.
 const TURNS: usize = 10;
 
-/// An election that takes more nanoseconds than this has probably lost a scheduler time slice. The
-/// table shows the share of such elections, because a p99 jumps when that share crosses 1 %.
+/// The latency in nanoseconds above which an election counts as slow. Such an election probably had
+/// to wait for a busy thread's time slice. The table shows the percentage of slow elections instead
+/// of the p99 latency, which would jump as soon as more than 1 % are slow.
 const SLOW_ELECTION: u64 = 1_000_000;
 
 /// Measures and prints the tables of commits and elections.
@@ -75,7 +76,9 @@ fn elections(table: &Table, clusters: usize, scratch: &Path, failed: &mut usize)
     }
 }
 
-/// The ranges of both libraries' medians, in multiples of `unit`, and the ranges of their ratios.
+/// Formats the four cells of a row: raft-rs's median, Biglock's median, the ratio of the two, and
+/// the median ratio of paired samples. Each cell shows the lowest and highest value among
+/// `clusters`. The first two cells are divided by `unit`.
 fn range_cells(clusters: &[Turns], unit: f64) -> [String; 4] {
     [
         range(clusters.iter().map(|turns| turns.reference / unit), 0),
