@@ -73,9 +73,10 @@ fn main() {
     print!("{}", Load::since(begin).note(&[]));
 }
 
-/// Shows what thread wake-ups add to election latency. Compares real elections with exchanging only
-/// their messages: on a single thread (the lower bound), with a thread per node, and with Biglock's
-/// hand-offs between the candidate's threads.
+/// Shows how much thread wake-ups add to election latency. Real elections are compared with three
+/// baselines that only exchange an election's messages. The first baseline runs on a single thread,
+/// and is the lower bound. The second has a thread per node. The third also hands work between two
+/// threads of the candidate, as Biglock does.
 fn hand_offs(scratch: &Path, elections: usize) {
     let titles = ["floor", "with threads", "with hand-offs", "election"];
     let table = Table::new("", 26).numbers(titles, 14);

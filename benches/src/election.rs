@@ -17,9 +17,9 @@ use std::time::Duration;
 /// lost, and discards the election.
 pub const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout for receiving a dummy message while measuring an election's lower bound, and for a
-/// leader to step down. A timeout here can fail the whole benchmark, so the limit is long enough
-/// even for a busy machine.
+/// The timeout for two kinds of wait: for a dummy message while measuring an election's lower
+/// bound, and for a leader to step down. Exceeding it can fail the whole benchmark, so it is long
+/// enough even for a busy machine.
 const FLOOR_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How many invalid elections a benchmark tolerates. A busy machine causes a few, but more than

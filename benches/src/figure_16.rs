@@ -48,8 +48,8 @@ impl Range {
     }
 }
 
-/// The timeout ranges of the upper diagram, which share one minimum and differ in their randomness.
-/// That diagram also shows 150-300 ms, which is listed in `SCALE`.
+/// The election timeout ranges in the upper diagram of figure 16. All start at 150 ms, and they
+/// differ in width. The diagram also shows 150-300 ms, which is listed in `SCALE`.
 const RANDOMNESS: [Range; 4] = [
     range(150, 151, None),
     range(150, 155, Some([287, 345, 609, 1242, 2143])),
@@ -80,8 +80,8 @@ pub enum Servers {
 }
 
 /// `MESSAGE` is the one-way network delay, and `OWN_VOTE` is the time that a candidate takes to
-/// persist its own vote. The voters take the rest of a voting round to persist their votes:
-/// `broadcast time - OWN_VOTE - 2 × MESSAGE`.
+/// persist its own vote. A voter's disk write time is chosen so that a round of voting adds up to
+/// the broadcast time: `OWN_VOTE + 2 × MESSAGE + voter's write = broadcast time`.
 const MESSAGE: Duration = Duration::from_millis(1);
 const OWN_VOTE: Duration = Duration::from_millis(2);
 

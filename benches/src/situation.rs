@@ -87,8 +87,8 @@ fn measure(
         ));
     }
     let mut samples = rounds.samples().clone();
-    // If the user chose a workload, report only that workload's write statistics. The writes
-    // between the failovers came from `Workload::LIGHT`, and would distort them.
+    // If the user chose a workload, restore the write statistics from before the first failover.
+    // The failovers ran with `Workload::LIGHT`, whose writes would distort the results.
     if let Some(before) = of_workload {
         (samples.writes, samples.failed_writes) = (before.writes, before.failed_writes);
         samples.omitted_writes = before.omitted_writes;

@@ -14,7 +14,7 @@ use crate::support::nodes::{Store, Wire};
 use crate::support::results::{Commits, MAX_SAMPLES, add, nanos, save_if_measured};
 use criterion::{BenchmarkId, Criterion, SamplingMode, Throughput};
 
-/// The name component of the benchmarks that keep a fixed number of commands in flight.
+/// Benchmarks that keep a fixed number of commands in flight have this text in their name.
 const IN_FLIGHT: &str = "in flight";
 
 const PACES: [Pace; 8] = [
@@ -78,8 +78,8 @@ fn commits(criterion: &mut Criterion, kind: Kind, scratch: &Path) -> Vec<Commits
     let Kind { nodes, wire, store } = kind;
     let mut group = criterion.benchmark_group(group(kind));
     group.sampling_mode(SamplingMode::Flat);
-    // All proposal patterns in `PACES` share one cluster, so its log grows and is compacted as in
-    // real use.
+    // The benchmarks for all `PACES` share one cluster, so that its log grows and is compacted as
+    // in real use.
     let mut cluster = None;
     let mut floor = None;
     let measured = PACES.map(|pace| {

@@ -26,8 +26,8 @@ use crate::support::stopwatch::{Moment, SILENCE, now, pause};
 /// leader by then, the benchmark advances the clock again.
 const LATE: Duration = Duration::from_millis(100);
 
-/// Between elections, the next candidate's manual clock stops this far short of the election
-/// deadline. Advancing the clock by this remainder starts the election.
+/// Before an election, the candidate's manual clock is set to `election deadline - LAST_STEP`. The
+/// benchmark then starts the election by advancing the clock by `LAST_STEP`.
 const LAST_STEP: Duration = Duration::from_nanos(1);
 
 /// The configuration of a cluster.
@@ -127,10 +127,10 @@ impl Cluster {
                 };
                 let mut config = config(node, setup.nodes);
                 config.pre_vote = setup.pre_vote;
-                // Ordered succession (followers campaign in ID order) would lengthen the election
-                // timeouts here. With it, a follower backs off unless it learns that the last
-                // election's winner committed an entry. This benchmark replaces each leader before
-                // the heartbeat that would announce the commit.
+                // Turn off ordered succession (followers campaign in ID order), because its backoff
+                // would lengthen the election timeouts. Followers treat an election as failed until
+                // they learn that the winner has committed an entry. Here they would never learn
+                // that, because each leader is replaced before its next heartbeat.
                 config.ordered_succession = false;
                 config.clock = Clock::manual();
                 let storage = store(setup.store, folder.path(), node);
@@ -264,11 +264,10 @@ impl<M: Member> Cluster<M> {
             if self.leader == Some(index) {
                 self.end_leadership(index);
             }
-            // Advance every clock, including the old leader's, by the minimum election timeout.
-            // When a node later grants its vote and resets its election timer, the deadline then
-            // moves later, as with real clocks. Otherwise the new random deadline could be earlier
-            // than the old one, which would wake the voter's election thread during the
-            // measurement.
+            // Advance every clock, including the old leader's, by the minimum election timeout. A
+            // voter picks a new random election deadline when it grants its vote. If its clock had
+            // stood still, that deadline could be earlier than the previous one, which would wake
+            // its election thread during the measurement.
             self.pass(index, shortest());
         }
         self.approach_deadline();

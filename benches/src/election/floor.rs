@@ -29,8 +29,8 @@ pub struct MessageFloor {
     rounds: usize,
     /// The number of sends and receives so far.
     calls: u64,
-    /// Returns the current time. The argument is the number of sends and receives so far, which the
-    /// real clock ignores. Tests use that number as a deterministic time.
+    /// The clock, which is called with `calls`. Normally it ignores that argument and returns the
+    /// real time. In tests it returns `calls` as the time, so that results are deterministic.
     clock: fn(u64) -> Moment,
 }
 

@@ -101,9 +101,9 @@ fn path(
         fired,
         &leaves("campaign", |left| left.role == RoleKind::Candidate),
     )?;
-    // The election thread's wake-up time is when it last acquired the lock before becoming a
-    // candidate. This also works if the deadline had already passed, so that the thread never
-    // slept.
+    // Take the election thread's last lock acquisition before the node became a candidate as the
+    // thread's wake-up time. This event exists even if the thread never slept because its deadline
+    // had already passed.
     let woke = last(candidate, campaigns, Event::Has("campaign"))?;
     let requests = first(candidate, campaigns, &|event| {
         *event == Event::Sends("RequestVote")

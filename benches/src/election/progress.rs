@@ -15,13 +15,12 @@ use crate::support::stopwatch::{Moment, now};
 pub struct Progress {
     nodes: Vec<Known>,
     handled: AtomicUsize,
-    /// The number of handled messages at which the waiting benchmark thread is unparked.
+    /// The benchmark thread (`waiter`) is unparked when `handled` reaches this number of messages.
     last: AtomicUsize,
     waiter: Thread,
 }
 
-/// The latest term in which a node has known the leader, and the time at which the node learned who
-/// that leader was.
+/// Records when a node last learned of a new leader (`at`), and that leader's term.
 #[derive(Default)]
 struct Known {
     term: AtomicU64,

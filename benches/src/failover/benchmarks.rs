@@ -129,7 +129,8 @@ fn election(round: Round) -> Duration {
 }
 
 /// Runs a criterion benchmark for each scenario that the command line selects, and saves the
-/// samples under the name `target`. `time` picks which duration of a failover criterion sees.
+/// samples under the name `target`. `time` extracts the duration to report to criterion: either the
+/// client's outage or the election time.
 fn run(
     target: &str,
     scenarios: impl IntoIterator<Item = (String, Scenario)>,

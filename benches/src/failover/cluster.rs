@@ -28,6 +28,7 @@ pub(super) trait Cluster {
     /// Stops a node's process, and starts a new process on the same data directory.
     fn restart(&mut self, node: usize) -> Result<(), String>;
 
-    /// Removes a node from the cluster by a membership change, or adds it back if `is_member`.
+    /// Performs a membership change: adds `node` back to the cluster if `is_member` is true, and
+    /// removes it otherwise.
     fn set_member(&mut self, node: usize, is_member: bool) -> Result<(), String>;
 }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::support::stopwatch::Moment;
 
-/// The events printed by `biglock node --events` that the benchmark uses. They refer to nodes by
-/// node ID, which is the node's index plus 1.
+/// The subset of the output of `biglock node --events` that the benchmark needs. Events identify
+/// nodes by node ID, which starts at 1.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {

@@ -85,8 +85,8 @@ impl Nodes {
         let sender = self.sender.clone();
         let port = self.relay.as_ref().map(|relay| relay.open(node));
         processes::start(command, move |event| {
-            // Capture `port` to tie it to the node's process. When the process exits, this closure
-            // is dropped, and the relay closes the node's public port.
+            // Move the `port` guard into this closure, which is dropped when the node's process
+            // exits. Dropping the guard makes the relay close the node's public port.
             let _ = &port;
             let _ = sender.send((node, event, now()));
         })

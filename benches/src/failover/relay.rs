@@ -22,8 +22,8 @@ use crate::support::processes::spawn;
 use crate::support::results::nanos;
 use crate::support::stopwatch::{Moment, now};
 
-/// A client's proxy socket is closed once the client has sent nothing for this long plus four round
-/// trips.
+/// The idle timeout of a client's proxy socket. The relay closes the socket once the client has
+/// sent nothing for `IDLE + 4 × RTT`.
 const IDLE: Duration = Duration::from_secs(2);
 
 /// The largest UDP payload that fits into an Ethernet frame. The relay drops larger datagrams, so

@@ -19,13 +19,13 @@ use crate::support::reservoir;
 use crate::support::results::{add, nanos};
 use crate::support::stopwatch::{Moment, now, pause};
 
-/// How long the whole cluster must run before the next leader failure, as
-/// `(heartbeat intervals, acknowledged writes)`. This lets the previously failed node catch up.
+/// Before it fails the next leader, the benchmark waits for `BEFORE.0` heartbeat intervals and then
+/// for `BEFORE.1` acknowledged writes. This lets the previously failed node catch up.
 const BEFORE: (u32, usize) = (4, 5);
 
-/// How long to keep looking for gaps between writes after all surviving nodes know the new leader,
-/// as `(heartbeat intervals, acknowledged writes)`. The outage may not be over at that point,
-/// because the client may still be sending to the old leader.
+/// A client's outage can outlast the election, because the client may still be sending to the old
+/// leader. So once all surviving nodes know the new leader, the measurement continues for at least
+/// `AFTER.0` heartbeat intervals and `AFTER.1` acknowledged writes.
 const AFTER: (u32, usize) = (1, 3);
 
 /// How many times to wait for a stable leader before giving up with an error. An attempt fails if
@@ -36,8 +36,8 @@ const MAX_ATTEMPTS: usize = 20;
 /// because the congestion windows are still growing.
 const WARM_UP: u32 = 20;
 
-/// The advice that ends every error message that longer timeouts might prevent. The `situation`
-/// benchmark recognises such errors by this suffix.
+/// This advice is appended to an error message if longer timeouts might have prevented the error.
+/// The `situation` benchmark recognises such errors by this suffix.
 pub(crate) const REMEDY: &str = "raise the election timeouts, or lower the loss or the load";
 
 /// One failover.
@@ -60,7 +60,7 @@ pub struct Rounds {
     /// acknowledged write.
     term: u64,
     written: Moment,
-    /// The start of the failure-free time that has not yet been added to `samples.healthy`.
+    /// Failure-free time up to this moment has already been added to `samples.healthy`.
     counted: Moment,
     pauses: Pauses,
     samples: Samples,
@@ -144,7 +144,8 @@ impl Rounds {
         sent.map_err(|why| format!("cannot send a signal to a node: {why}"))
     }
 
-    /// Makes the leader fail at a random moment. The node rejoins once writes succeed again.
+    /// Makes the leader fail at a random moment, and measures the failover. Once writes succeed
+    /// again, brings the failed node back into the cluster.
     ///
     /// # Errors
     /// If the cluster elects no leader or acknowledges no write, or its leader keeps changing.
@@ -176,8 +177,8 @@ impl Rounds {
         Ok(Round { outage, election })
     }
 
-    /// Waits until all nodes have followed one leader for a while, and then for a random part of a
-    /// heartbeat interval.
+    /// Waits until all nodes have followed the same leader for a while, and returns that leader.
+    /// The wait ends at a random point between two heartbeats.
     fn stable_leader(&mut self) -> Result<Leader, String> {
         let heartbeat = self.scenario.heartbeat();
         for _ in 0..MAX_ATTEMPTS {
@@ -194,9 +195,10 @@ impl Rounds {
         Err(format!("the leader changes all the time: {REMEDY}"))
     }
 
-    /// Waits until all nodes agree on a leader, and returns that leader. Call this only between
-    /// failovers: it counts every term after `self.term` as a needless election, and the elapsed
-    /// time as failure-free.
+    /// Waits until all nodes agree on a leader, and returns that leader.
+    ///
+    /// Also updates the statistics: each new term counts as a needless election, and the elapsed
+    /// time counts as failure-free. So do not call this during a failover.
     fn healthy_leader(&mut self) -> Result<Leader, String> {
         let leader = await_leader(&mut *self.cluster, &self.scenario, None)?;
         let at = now();
@@ -227,8 +229,8 @@ impl Rounds {
         Ok(latency)
     }
 
-    /// Measures the client's outage: the longest gap between consecutive acknowledged writes. Gaps
-    /// that ended before the leader failed, at time `failed`, are ignored.
+    /// Measures the client's outage: the longest gap between consecutive acknowledged writes.
+    /// `failed` is the time of the leader's failure. Gaps that ended before then are ignored.
     fn longest_gap(&mut self, failed: Moment) -> Result<Duration, String> {
         let (replaced, least) = (now(), self.scenario.heartbeat() * AFTER.0);
         let (mut longest, mut writes) = (Duration::ZERO, 0);

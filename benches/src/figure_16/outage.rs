@@ -37,7 +37,7 @@ pub struct Conditions {
     pub message: Duration,
     /// The time that a candidate takes to persist its own vote.
     pub own_write: Duration,
-    /// The duration of any disk write other than a candidate's own vote.
+    /// The duration of a disk write. Persisting a candidate's own vote takes `own_write` instead.
     pub write: Duration,
 }
 
@@ -94,9 +94,9 @@ impl Survivors {
     fn start(conditions: Conditions, random: &mut Rng) -> Survivors {
         let leader = NodeId(SERVERS);
         let mut lengths: Vec<u64> = (1..SERVERS).rev().collect();
-        // With ordered succession, the node IDs decide who campaigns first, so shuffle the log
-        // lengths to let that node have any of the logs. With random timeouts, the first candidate
-        // is already random.
+        // With ordered succession, the same node always campaigns first. Shuffle the log lengths,
+        // so that this node does not always have the longest log. Random timeouts need no shuffle,
+        // because any node may campaign first.
         if conditions.ordered_succession {
             random.shuffle(&mut lengths);
         }

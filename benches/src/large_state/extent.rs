@@ -10,8 +10,8 @@ pub struct Extent {
     pub state: u64,
     /// The phase with a steady write rate lasts until every node has taken this many snapshots.
     pub snapshots: usize,
-    /// How much to write before measuring disk usage, as a multiple of the log size at which every
-    /// node has taken a snapshot.
+    /// How much data to write before measuring disk usage, as a multiple of the *log limit*. The
+    /// log limit is the size that a node's log can reach before the node takes a snapshot.
     pub log_limits: u64,
     /// The number of commits or elections to time for each latency row.
     pub samples: usize,

@@ -59,8 +59,8 @@ pub enum Order {
     Fill,
     /// Sets the rate, in bytes per second, at which the node proposes writes whenever it is leader.
     Write(u64),
-    /// Makes the leader remove the node with the first ID, and add a learner with the second ID at
-    /// the given address. Other nodes ignore this.
+    /// `Replace(old, new, address)` makes the leader remove node `old`, and add node `new` as a
+    /// learner at `address`. Other nodes ignore this order.
     Replace(NodeId, NodeId, SocketAddr),
 }
 
@@ -89,9 +89,9 @@ pub const POLL: Duration = Duration::from_millis(10);
 const PACE: Duration = Duration::from_millis(4);
 /// The maximum number of commands in a batch.
 const MAX_BATCH: u64 = 512;
-/// The limit on commands in flight, which equals about one second of writes at the benchmark's
-/// steady rate. The writer thus keeps proposing while commits stall, so the latency samples include
-/// all commands that the stall delays.
+/// The maximum number of commands in flight: about one second of writes at the steady rate. It is
+/// this high so that the writer keeps proposing while commits stall. Otherwise a stall would be
+/// underrepresented in the latency samples.
 const MAX_IN_FLIGHT: u64 = 16 * 1024;
 
 impl Member {

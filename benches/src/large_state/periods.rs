@@ -4,8 +4,8 @@ use crate::support::statistics::{median, quantile};
 use crate::support::stopwatch::Moment;
 
 /// Latency quantiles are computed over chunks of this many commits, about one second of writes.
-/// Whole periods would not be comparable, because they differ in length, and a longer period
-/// catches more of a shared disk's occasional stalls.
+/// Equal chunks are needed because the periods during and between snapshots differ in length. A
+/// longer period would look worse just because it includes more of a shared disk's random stalls.
 const PART: usize = 200;
 
 /// Commit latencies in nanoseconds, grouped into periods with and without a running snapshot.
@@ -47,8 +47,9 @@ impl Periods {
     /// Returns a typical latency quantile in nanoseconds, as
     /// `(during snapshots, outside snapshots)`.
     ///
-    /// For each of the two, it computes the quantile `part` (0 to 1) of every chunk of `PART`
-    /// commits, and takes the median over the chunks. Returns `None` if either has no full chunk.
+    /// The commits are split into chunks of `PART`, and the quantile `part` (0 to 1) is computed
+    /// for each chunk. The typical value is the median over the chunks. Returns `None` unless there
+    /// is a full chunk both during and outside snapshots.
     pub fn quantiles(&self, part: f64) -> Option<(f64, f64)> {
         let typical = |periods: &[Vec<u64>]| {
             let parts = periods.iter().flat_map(|period| period.chunks_exact(PART));

@@ -15,15 +15,16 @@ use crate::support::stopwatch::now;
 
 /// The write rate of the steady phase, in bytes per second.
 const STEADY: u64 = 16 * MIB;
-/// The target write rate while a learner catches up, as a fraction of the snapshot transfer
-/// throughput in an idle cluster.
+/// While a learner catches up under load, the target write rate is `BUSY × transfer throughput`.
+/// The throughput is that of an earlier snapshot transfer, measured without load.
 const BUSY: f64 = 0.8;
 /// The time limit for a learner to catch up under write load, as a multiple of its catch-up time in
 /// an idle cluster.
 const MAX_TRANSFERS: f64 = 20.0;
 
-/// The log size in bytes by which every node has taken a snapshot. A snapshot is due when the log
-/// is as large as the state, but the nodes stagger their snapshots, which adds up to a quarter.
+/// The size in bytes that a node's log can reach before the node takes a snapshot. A snapshot is
+/// due when the log is as large as the state. Nodes raise that threshold by as much as 25 % to
+/// stagger their snapshots.
 fn log_limit(state: u64) -> u64 {
     state + state / 4
 }

@@ -32,8 +32,9 @@ const TABLE: [&str; 4] = ["--bench", "--quick", "--noplot", "-n"];
 /// if the command line has a filter or another criterion argument, or under `cargo criterion`.
 pub fn main(scratch: &Path) -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    // The table cannot run under cargo-criterion, which accepts only one connection. Each row runs
-    // in its own process, so the second row would wait forever to connect.
+    // Skip the overview table under cargo-criterion. A benchmark process must connect to that tool,
+    // which accepts only one connection. The table starts a process for each row, so the second row
+    // would hang.
     if prints_table(&arguments) && std::env::var_os(CARGO_CRITERION).is_none() {
         let mut measure = measure::Measurement::start(scratch, &arguments);
         let (out, etcd) = (&mut io::stdout().lock(), etcd::find());

@@ -126,8 +126,9 @@ fn election_table(
     Ok(())
 }
 
-/// Formats a series of election latencies as four cells: the median, its lower bound, the ratio of
-/// the two, and the paired ratio. The ratios are omitted if the bound is implausible.
+/// Formats election latencies as four cells: the median latency, the median lower bound, the ratio
+/// of those two, and the median of the per-election ratios. Both ratios are omitted if the lower
+/// bound is implausible.
 fn end_cells(end: &Pair, writes: &[u64], is_plausible: bool) -> [String; 4] {
     let turns = end.turns(writes);
     let plausible = turns.filter(|_| is_plausible);

@@ -14,7 +14,8 @@ use crate::support::table::{Table, number};
 /// The statistics that are reported for each distribution.
 const COLUMNS: [&str; 6] = ["min", "p50", "mean", "p90", "p99", "max"];
 
-/// A latency distribution, as `(name, description, kept samples, totals of the samples not kept)`.
+/// A latency distribution, as `(name, description, samples, omitted)`. A long run keeps only a
+/// random subset of its samples, and `omitted` summarises the rest.
 type Distribution<'a> = (&'static str, &'static str, &'a [u64], Totals);
 
 /// The conditions and results of one run of the `situation` benchmark.

@@ -14,8 +14,8 @@ const MAX_STOLEN: f64 = 0.1;
 /// ([`Load::others`]).
 const MAX_OTHERS: f64 = 0.2;
 
-/// The minimum denominator when computing a fraction of CPU time, in clock ticks (100 per second
-/// and CPU). Without it, a few ticks in a very short run could look like a high load.
+/// CPU load is computed as a fraction of at least this many clock ticks (each CPU has 100 ticks per
+/// second). Otherwise, a few busy ticks in a very short run could look like a high load.
 const MIN_TICKS: u64 = 100;
 
 /// Starts threads that spin until the returned handle is dropped.
@@ -99,7 +99,8 @@ impl Load {
     }
 
     /// Returns a warning if the machine was too busy for reliable results, or else an empty string.
-    /// The signs are high steal time, CPU use by other programs, and inconsistent ratios in `rows`.
+    /// The machine counts as busy if steal time was high, if other programs used much CPU time, or
+    /// if any of the `rows` is noisy according to `Turns::disagree`.
     pub fn note(&self, rows: &[Turns]) -> String {
         let mut signs = Vec::new();
         if self.stolen > MAX_STOLEN {

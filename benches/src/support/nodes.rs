@@ -134,8 +134,9 @@ pub fn store(store: Store, folder: &Path, node: usize) -> Box<dyn Storage> {
         Store::Durable => {
             let id = NodeId(node as u64 + 1);
             let storage = DiskStorage::open(node_folder(folder, node), id);
-            // Hide the storage's identity. Otherwise the first leader would register every node's
-            // storage identity, and those extra messages would disturb the measured election.
+            // Hide the ID that identifies this storage. Otherwise the first leader would register
+            // the storage ID of every node, and the messages for that would disturb the measured
+            // election.
             Box::new(HookedStorage::new(storage.expect("a storage")).without_identity())
         }
         Store::Simulated => {

@@ -17,12 +17,13 @@ pub struct Bound {
 }
 
 impl Bound {
-    /// Returns the reason why this lower bound is implausible, or `None` if it is plausible. It
-    /// must not exceed the measured latency, nor the bound of a row that needs at least as many
-    /// messages. All `rows` must use the same transport and storage.
+    /// Returns the reason why this lower bound is implausible, or `None` if it is plausible. A
+    /// bound is implausible if it exceeds the measured latency, or if another row has a smaller
+    /// bound despite needing at least as many messages. All `rows` must use the same transport and
+    /// storage.
     ///
-    /// The comparison between rows excludes the disk write. Every row does the same write, and its
-    /// noise would hide the small cost of messaging two more nodes.
+    /// The comparison between rows excludes the disk write, which is the same for every row. The
+    /// noise in the write time would hide the small difference between, say, three and five nodes.
     pub fn doubt(&self, rows: &[Bound]) -> Option<&'static str> {
         let undercuts = |other: &Bound| {
             other.nodes >= self.nodes

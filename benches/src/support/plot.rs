@@ -93,8 +93,8 @@ const STYLE: &str = "\
 /// Renders the diagrams as one SVG image. `legend` holds the captions for solid lines, dashed lines
 /// and circles, in that order.
 ///
-/// Colours are aligned at the end of each diagram's list of lines, so the last line has the same
-/// colour in every diagram.
+/// A diagram with fewer lines skips the first colours, so that the last line has the same colour in
+/// every diagram.
 pub fn svg(diagrams: &[Diagram], legend: Option<[&str; 3]>) -> String {
     let height = HEIGHT * diagrams.len() as f64 + 10.0;
     let mut svg = format!(

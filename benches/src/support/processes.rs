@@ -11,10 +11,11 @@ use biglock_launcher::Process;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The first command-line argument of a child process. The second is its configuration as JSON.
+/// The first command-line argument of a child process. The second argument is the child's
+/// configuration as JSON.
 ///
-/// A test executable treats this argument as a test filter, so it needs a test of this name that
-/// runs the child's code.
+/// In tests, the child is the test executable, which interprets this argument as a test filter.
+/// That executable must therefore have a test named `child_process` that runs the child's code.
 const CHILD: &str = "child_process";
 
 /// Returns an error on platforms without Unix signals.

@@ -17,8 +17,8 @@ use crate::measures;
 use crate::support::plausibility::Bound;
 use crate::support::statistics::{Turns, median};
 
-/// The election latencies of one cluster configuration, plus the lower bound and disk write times
-/// that were measured after each election. All times are in nanoseconds.
+/// The election results of one cluster configuration. After each election, the benchmark also
+/// samples the lower bound and the disk write times. All times are in nanoseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Elections {
     /// The name of the transport, or "pure" if the Raft state machines were called directly.

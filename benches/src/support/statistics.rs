@@ -33,8 +33,8 @@ pub fn mean(samples: &[u64]) -> Option<f64> {
 /// this factor, the machine was probably too busy for a reliable result.
 const MAX_DISAGREEMENT: f64 = 1.25;
 
-/// The minimum number of sample pairs for `Turns::disagree` to report a disturbance. With fewer
-/// pairs, the ratios that it compares can differ by chance.
+/// `Turns::disagree` needs at least this many sample pairs to detect a busy machine. With fewer
+/// pairs, the ratio of medians and the median of ratios can differ by chance.
 const MIN_TURNS: usize = 20;
 
 /// Compares a series of measurements with a reference series, such as a lower bound.

@@ -11,8 +11,8 @@ use super::plot::PLOT;
 /// The file with criterion's output.
 pub(super) const OUTPUT: &str = "overview.txt";
 
-/// Returns lines of text that tell the user where the run's plots and log are, omitting files that
-/// do not exist. `criterion` is criterion's output directory, or `None` if plotting was disabled.
+/// Returns lines of text with the paths of this run's plots and log file. Files that do not exist
+/// are omitted. `criterion` is criterion's output directory, or `None` if plotting was disabled.
 pub fn existing_files(scratch: &Path, criterion: Option<&Path>) -> String {
     let existing = |path: PathBuf| std::path::absolute(path).ok().filter(|path| path.is_file());
     let mut lines = String::new();

@@ -131,7 +131,8 @@ impl Source for Measurement {
 }
 
 /// Loads the result that a child process has just saved for `target`, appends it to `all`, and
-/// returns it. A file older than `time`, the child's running time, is rejected as stale.
+/// returns it. `time` is how long the child ran. A file older than that is from an earlier run, and
+/// is rejected.
 ///
 /// Each child overwrites the file with only its own result, so this writes `all` back to the file.
 fn keep<'a, T: Serialize + DeserializeOwned>(
