@@ -26,10 +26,10 @@ pub use stored_diagram::StoredDiagram;
 #[doc(hidden)]
 pub use stored_diagram::StoredDiagram as Picture;
 
-/// Reads all pages of the source tree at `root`, in order.
+/// Reads all planted bugs from `verify/bugs/` under `root`, sorted by ID.
 ///
 /// # Errors
-/// If a page is wrong: which one, and why.
+/// If a bug's page is unreadable or invalid. The message names the page and the problem.
 pub fn read(root: &Path) -> Result<Vec<Bug>, String> {
     let folder = root.join("verify/bugs");
     let pages = crate::folder::list(&folder, &["md"]);

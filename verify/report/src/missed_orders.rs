@@ -1,11 +1,12 @@
-//! Scans a user's source for operations, such as atomics, for which loom skips some interleavings
-//! while still reporting a complete search. Loom has no hook to detect these operations at run
-//! time, so this module looks for their names.
+//! Warns about operations in a user's source that loom does not search completely. For atomics and
+//! a few other operations, loom skips some interleavings but still reports a complete search. Loom
+//! has no hook to detect these operations at run time, so this module scans the source for their
+//! names.
 //!
 //! Biglock's lock offers none of these operations, so only packages that use loom directly are
-//! affected. Such packages often re-export loom's types from a module of their own. So once any
-//! file uses loom, a matching name is reported in every file, unless its path begins with `std` or
-//! `core`.
+//! affected. Such packages often re-export loom's types, so a file can use them without mentioning
+//! loom. If any file uses loom, the scan therefore reports matching names in all files. Only names
+//! qualified with `std` or `core` are exempt.
 
 use std::collections::BTreeMap;
 use std::fs;

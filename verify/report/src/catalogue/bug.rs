@@ -135,8 +135,8 @@ impl Bug {
         })
     }
 
-    /// Returns a copy of the bug for each check that is expected to miss it. `says` is empty in
-    /// these copies, so any failure counts as finding the bug.
+    /// Returns a copy of the bug for each check that is expected to miss it. The copies have no
+    /// expected failure message (`says`), so any failure counts as finding the bug.
     pub fn by_blind(&self) -> impl Iterator<Item = Bug> + '_ {
         self.unseen.iter().map(|check| Bug {
             check: check.clone(),
@@ -184,16 +184,16 @@ impl Bug {
         format!("{}: {what}", self.page.display())
     }
 
-    /// Whether the course uses the bug: it is from the lectures, or `docs/course.md` under `root`
-    /// links to its page. Only these pages store a diagram.
+    /// Whether this bug is course material, meaning that it comes from the MIT lectures or that
+    /// `docs/course.md` links to its page. Only such bugs have a stored diagram.
     pub fn is_of_course(&self, root: &Path) -> bool {
         let link = format!("verify/bugs/{}-", self.id);
         let course = || fs::read_to_string(root.join("docs/course.md"));
         self.id.starts_with('K') || course().is_ok_and(|course| course.contains(&link))
     }
 
-    /// Returns a copy of the bug that names the cheapest check that can draw a diagram. Returns
-    /// `None` if `self.check` already draws one, or if no check does.
+    /// Returns a copy of this bug, with `check` replaced by the cheapest check that draws a
+    /// diagram. Returns `None` if `self.check` already draws a diagram, or if no check does.
     pub fn by_who_draws(&self) -> Option<Bug> {
         let mut others = self.by_others().filter(|bug| bug.check.is_drawn());
         others.next().filter(|_| !self.check.is_drawn())

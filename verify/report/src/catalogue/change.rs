@@ -8,8 +8,8 @@
 //! | the removed lines are | result |
 //! |---|---|
 //! | in one place | the edit applies there, whatever the context |
-//! | in several places | the place with the most context wins; a tie is an error that lists them |
-//! | nowhere | an error: make the mistake in the present source, and copy the new diff |
+//! | in several places | the best-matching context wins; a tie is an error that lists the places |
+//! | nowhere | an error: plant the bug by hand, and copy the new diff to its page |
 //! | none (an insertion) | the context decides; at least half of its lines must be near the place |
 
 use std::collections::BTreeMap;
@@ -129,7 +129,8 @@ fn place<'a>(edit: &Edit, source: &'a Source) -> Result<Place<'a>, String> {
     } else {
         source.find(&edit.removed)
     };
-    // Context that consists only of punctuation breaks a tie only if all of it matches.
+    // Keep only the places whose context matches best. Punctuation such as `}` is weak evidence, so
+    // the best match must include either a line with an identifier or number, or the whole context.
     let all = edit.above.len() + edit.below.len();
     let best = places.iter().map(|place| fit(edit, place)).max();
     if let Some(best) = best.filter(|best| best.near > 0 || best.adjacent == all) {
@@ -162,8 +163,9 @@ fn place<'a>(edit: &Edit, source: &'a Source) -> Result<Place<'a>, String> {
     }
 }
 
-/// Finds the candidate positions for an insertion. A position must directly follow or precede the
-/// hunk's context, and at least half of all context lines must be nearby.
+/// Finds the candidate positions for an edit that only inserts lines. At a candidate, the diff's
+/// closest context lines must match directly above or directly below. At least half of all context
+/// lines must also appear nearby.
 fn gaps<'a>(edit: &Edit, source: &'a Source) -> Vec<Place<'a>> {
     let (above, below) = (&edit.above, &edit.below);
     let from = above.iter().rposition(|line| has_word(line)).unwrap_or(0);

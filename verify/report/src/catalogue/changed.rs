@@ -12,7 +12,7 @@ use super::source::{Source, is_test};
 #[cfg(test)]
 mod tests;
 
-/// What differs between a commit and the files as they are now.
+/// The files that differ between a Git commit and the working tree.
 #[derive(Debug)]
 pub struct Changes {
     root: PathBuf,
@@ -22,10 +22,11 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Asks git for the committed, uncommitted and new files under `root` since `revision`.
+    /// Asks Git which files under `root` have changed since `revision`, including uncommitted
+    /// changes and new files.
     ///
     /// # Errors
-    /// If git, the repository or the commit is missing: the reason and the remedy.
+    /// If Git, the repository or the commit is missing. The message says how to fix the problem.
     pub fn since(root: &Path, revision: &str) -> Result<Changes, String> {
         Ok(Changes {
             root: root.into(),
@@ -38,8 +39,9 @@ impl Changes {
         })
     }
 
-    /// Whether the changes affect the bug: they touch its page, a file that it patches, or the
-    /// source of its cheapest check. With `also`, every check listed on its page counts.
+    /// Whether a changed file affects `bug`. The relevant files are the bug's page, the files that
+    /// its diff patches, and the source of its cheapest check. With `also`, the sources of all
+    /// checks listed on the page are relevant.
     ///
     /// A bug whose diff no longer applies always counts as affected, so that the run reports it.
     pub fn concern(&self, bug: &Bug, also: bool) -> bool {
@@ -62,8 +64,8 @@ impl Changes {
         };
         let mut changed = self.files.iter().filter(|path| is_rust(path));
         if defined_in.is_empty() {
-            // The check's name is generated, so its file is unknown. Assume that any change to the
-            // checks or tests affects it.
+            // No file contains the check's name, so the name must be generated. To be safe, assume
+            // that any change under `verify` or to a test affects this check.
             changed.any(|path| path.starts_with("verify") || is_test(path))
         } else {
             // A change to a submodule in `a/` counts as a change to `a.rs`.
@@ -92,7 +94,8 @@ impl Changes {
     fn files_of_test(&self, target: &str, name: &str) -> Vec<&Path> {
         let (modules, function) = name.rsplit_once("::").unwrap_or(("", name));
         let mut files = self.files_with(&format!("fn {function}("));
-        // Other targets and modules can have a function of the same name.
+        // Several files may define a function with this name. Prefer the files whose paths contain
+        // the test's target and module names.
         for part in [target].into_iter().chain(modules.split("::")) {
             let has_part = |path: &&Path| path.with_extension("").iter().any(|its| its == part);
             if files.iter().any(has_part) {

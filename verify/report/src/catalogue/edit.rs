@@ -2,8 +2,8 @@
 
 use super::code;
 
-/// A run of consecutive changed lines. All code except `added` is stripped of comments and
-/// formatting by [`code::of_lines`].
+/// A run of consecutive changed lines in a diff. `above`, `below` and `removed` are stripped of
+/// comments and formatting by [`code::of_lines`], while `added` is kept verbatim.
 pub(super) struct Edit {
     /// A description of the edit for error messages.
     pub(super) name: String,

@@ -1,8 +1,9 @@
 //! Rewrites a planted bug's diff for the current source, so that `git apply` accepts it.
 //!
-//! The new diff keeps the edits of the old one, and takes its paths, line numbers, context and
-//! removed lines from the source. A general diff algorithm would split the edits into smaller ones,
-//! such as a single closing brace, which `change` could not locate after the next refactoring.
+//! The new diff has the same edits (runs of changed lines) as the old diff. Only the paths, line
+//! numbers, context and removed lines are refreshed from the source. We avoid a general diff
+//! algorithm because it would split the edits into tiny pieces, such as a single closing brace. The
+//! `change` module locates edits by content, and could not place such pieces after a refactoring.
 
 use std::path::PathBuf;
 
@@ -13,8 +14,8 @@ use super::source::Source;
 #[cfg(test)]
 mod tests;
 
-/// The numbers of context lines to try. Git's default of three is too few if the same code appears
-/// in several places.
+/// The context sizes to try, in lines, until the patch is unambiguous. Git's default of three lines
+/// is too small if the same code appears in several places.
 const CONTEXT_LINES: [usize; 5] = [3, 5, 8, 13, 40];
 
 /// Returns an exact patch for `source` that plants the same code as `diff`.

@@ -158,8 +158,9 @@ impl<'a> Place<'a> {
         (code(first, start), code(end, last))
     }
 
-    /// Converts the place to zero-based line numbers in the file. A gap is put directly below the
-    /// preceding code, so that an insertion does not separate the next line from its comment.
+    /// Converts the place to zero-based line numbers in the file. An insertion point (an empty
+    /// range) goes directly below the preceding line of code, so that inserted code never lands
+    /// between a comment and the line that the comment describes.
     pub(super) fn in_text(&self) -> Range<usize> {
         let number = |line: usize| self.file.lines[line].0;
         let Some(last) = self.lines.end.checked_sub(1) else {

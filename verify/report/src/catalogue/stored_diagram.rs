@@ -7,8 +7,8 @@ use crate::diagram::Diagram;
 /// The heading above the diagram.
 pub(super) const HEADING: &str = "## What happens";
 
-/// Starts the sentence that says which check drew the diagram. A page has this sentence only if the
-/// diagram is not from its "found by" check.
+/// The prefix of the sentence on a bug's page that names the check that drew the diagram. The
+/// sentence is omitted if the diagram comes from the bug's main ("found by") check.
 const DRAWN: &str = "Drawn by ";
 
 /// The diagram of a bug, as it was last saved.

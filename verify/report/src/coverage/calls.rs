@@ -34,8 +34,8 @@ pub(super) struct Call {
     pub(super) is_fallible: bool,
     /// The name of the enclosing function.
     pub(super) function: String,
-    /// The enclosing macro or `#[track_caller]` function, if any. At run time, the call then
-    /// reports the location of the wrapper's caller instead of its own location.
+    /// The macro or `#[track_caller]` function whose body contains this call, if any. At run time,
+    /// such a call is attributed to the place where the wrapper was invoked.
     pub(super) wrapper: Option<Wrapper>,
 }
 
@@ -160,9 +160,9 @@ impl Tokens {
         })
     }
 
-    /// Returns the index of the last token of the item, field or statement that starts at `at`. The
-    /// caller skips test code up to that token, so an ambiguous case ends too early rather than too
-    /// late. Production code is then never skipped.
+    /// Returns the index of the last token of the item, field or statement that starts at `at`.
+    /// This is used to skip test-only code. If the end is ambiguous, the earlier token is chosen,
+    /// so that production code is never skipped by mistake.
     fn end_of_item(&self, at: usize) -> usize {
         let end = self.find(at, &[";", "{", ","]);
         let keyword = self.find(at, &["fn", "impl", ":"]);
@@ -208,8 +208,9 @@ impl File {
         let mut track_caller = None;
         let mut path = String::new();
         while let Some(token) = tokens.0.get(at) {
-            // A call inside a closure reports its own location, even in a `#[track_caller]`
-            // function. Inside a macro, it still reports where the macro was invoked.
+            // `#[track_caller]` does not extend into closures, so ignore a wrapper function while
+            // inside a closure. A wrapper macro still applies, because even the calls in its
+            // closures are attributed to the macro's invocation.
             let applies = |wrapper: &&Wrapper| at >= closure_end || wrapper.name.ends_with('!');
             let context = Context {
                 wrapper: outer.wrapper.filter(applies),

@@ -56,9 +56,9 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Whether `place`, a location reported at run time, refers to this site. The compiler locates
-    /// a method call at the method's name, but a call like `Mutex::lock(..)` at the start of its
-    /// path, so the reported column may be further left.
+    /// Whether `place`, a location reported at run time, refers to this site. For a method call,
+    /// the columns must be equal. For a call like `Mutex::lock(..)`, `place` may be further left,
+    /// because it points at `Mutex` while the site points at `lock`.
     pub(super) fn is_at(&self, place: &Place) -> bool {
         let Place { file, line, column } = &self.place;
         (*line, file) == (place.line, &place.file)
@@ -73,8 +73,8 @@ impl fmt::Display for Site {
 }
 
 /// Guesses from the file's imports whether `call` is the standard library's `lock` or `join`,
-/// rather than Biglock's. If the imports are ambiguous, a call whose value is used as a `Result` is
-/// taken to be std's, because Biglock's versions return no `Result`.
+/// rather than Biglock's. If the imports are ambiguous, checks whether the return value is used as
+/// a `Result`, which only the standard library's versions return.
 fn is_of_std(call: &Call, file: &File) -> bool {
     let items: &[&str] = match call.name.as_str() {
         "lock" => &["sync::Mutex", "io::stdout", "io::stderr"],
@@ -150,9 +150,9 @@ pub(super) fn find(files: &[File]) -> Vec<Site> {
             if is_primitive || calls.iter().any(|(call, _)| is_call_of(call, wrapper)) {
                 return None;
             }
-            // No library code calls this wrapper, so keep the call inside it as a site. Otherwise
-            // `#[track_caller]` on a public function would exempt its critical sections from
-            // coverage.
+            // Normally the wrapper's callers are the sites to cover, but the libraries never call
+            // this wrapper. Use the call inside it as the site instead. Otherwise `#[track_caller]`
+            // on a public function would exempt its critical sections from coverage.
             label += " (it has no shipped caller: remove `#[track_caller]`)";
         }
         Some(Site {

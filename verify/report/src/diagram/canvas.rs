@@ -68,10 +68,10 @@ pub(super) struct Frame {
 }
 
 impl<'a> Canvas<'a> {
-    /// An empty canvas with the names of the lanes. `gutter` is the space between two lanes, `left`
-    /// the space before the first.
+    /// Creates a canvas that contains only the lane names. `gutter` is the gap between adjacent
+    /// lanes, and `left` is the gap before the first lane.
     pub(super) fn new(diagram: &'a Diagram, gutter: i32, left: i32) -> Canvas<'a> {
-        // Three lanes with whole sentences, or four narrow ones, fit on most screens.
+        // Use narrower lanes if there are more than three, so that four still fit on most screens.
         let columns = if diagram.lanes.len() <= 3 { 40 } else { 32 };
         let width = columns as i32 * CHARACTER / 10 + 2 * PAD;
         let mut canvas = Canvas {
@@ -271,8 +271,9 @@ impl<'a> Canvas<'a> {
         self.y += PAD;
         self.rule(if is_good { "quiet" } else { "bad" });
         self.y += PAD;
-        // The available width in pixels. The text below uses proportional fonts, so wrapping
-        // assumes at most 8 pixels per average character for the sentence, and 7 for the rest.
+        // The available width in pixels. The fonts below are proportional, so wrapping uses an
+        // upper estimate of the average character width: 8 pixels for `sentence`, and 7 for the
+        // failure message and the legend.
         let columns = (self.right() - MARGIN - 30) as usize;
         let sentence = if is_good {
             format!("Reached: {}", ending.sentence)
@@ -310,8 +311,9 @@ impl<'a> Canvas<'a> {
                     "A space-time diagram; time runs downwards. Its lanes are " (diagram.lanes.join(", ")) ". It ends with: " (sentence)
                 }
                 @if style { style { (PreEscaped(without_variables(STYLE))) } }
-                // Each printed page references only this group, not the enclosing `svg`. The group
-                // therefore needs the `diagram` class too, for the styles to apply.
+                // For printing, `sheets` reuses this group on each page, without the enclosing
+                // `svg`. The group therefore needs its own `diagram` class, or the styles would not
+                // apply.
                 g.diagram id=(group) {
                     rect.paper width=(width) height=(height) {}
                     @for shape in &self.lines { (shape) }
@@ -325,9 +327,9 @@ impl<'a> Canvas<'a> {
 }
 
 impl Word {
-    /// Renders this line of text. Text that may cross an arrow gets a halo to keep it legible: a
-    /// copy behind it in the background color. The halo is a separate element, because some viewers
-    /// cannot draw both in one.
+    /// Renders this line of text. Text that may cross an arrow gets a halo in the background color
+    /// to keep it legible. The halo is a second copy of the text behind the first, because some
+    /// viewers cannot draw text and halo from a single element.
     fn drawn(&self) -> Markup {
         let Word { x, y, class, text } = self;
         let has_halo = ["again", "does", "step"].contains(class);

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 /// The prefix of the failure message for a deadlock.
 pub const DEADLOCK: &str = "deadlock: every remaining thread waits, and none can wake another";
 
-/// The first lock ID for locks that belong to no node. A node's lock uses the node ID.
+/// Locks that do not belong to a node are numbered from this value upwards. Lower lock IDs are
+/// reserved for the nodes: the lock of node N has lock ID N.
 pub const FIRST_MONITOR: u64 = 1_001;
 
 /// The data of a diagram.
@@ -45,8 +46,8 @@ pub enum Row {
     LeftOut(usize),
 }
 
-/// An action of a thread. A node's lock is identified by the node ID, and other locks have IDs
-/// starting at [`FIRST_MONITOR`]. ID 0 stands for an unnamed lock.
+/// An action of a thread. Locks are given by lock ID: 0 for an unnamed lock, N for the lock of node
+/// N, and [`FIRST_MONITOR`] or higher for any other lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Act {
     /// The thread requests a lock for the named critical section.
@@ -79,8 +80,8 @@ pub struct Journey {
     pub begins: Vec<(usize, String)>,
     /// The steps.
     pub hops: Vec<Hop>,
-    /// The number of steps after which the fault-free phase begins, if there is one. Messages still
-    /// in transit at that point are dropped.
+    /// If the execution ends with a fault-free phase, the number of steps before that phase.
+    /// Messages still in transit when the phase begins are dropped.
     pub quiet: Option<usize>,
 }
 
@@ -106,7 +107,8 @@ pub enum Cause {
         from: usize,
         /// The message.
         text: String,
-        /// True if the receiver has had no recent contact with a leader.
+        /// True if the message arrives so late that the receiver's last contact with a leader no
+        /// longer counts as recent.
         late: bool,
     },
     /// Any other event, such as a timeout.

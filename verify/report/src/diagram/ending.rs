@@ -68,8 +68,8 @@ impl Diagram {
                  the lock without waking it",
                 lost.event
             );
-            // Drop the message's first line. The SVG already marks the critical section that it
-            // names.
+            // Drop the message's first line, which names the faulty critical section. The SVG
+            // already marks that section.
             lines.take(1).for_each(String::clear);
         } else if let Some(first) = lines.next()
             && let Some(rest) = first.strip_prefix(&ending.sentence)
@@ -80,8 +80,8 @@ impl Diagram {
         ending
     }
 
-    /// Describes the goal that was reached. If the goal is the name of a wait, such as "votes", the
-    /// description also says which thread waits.
+    /// Describes the goal (reachability assertion) that the execution reached. If the goal names
+    /// something that a thread waits for, such as "votes", returns "THREAD waits for votes".
     fn reached(&self) -> String {
         let goal = &self.goal;
         let waits = match &self.story {

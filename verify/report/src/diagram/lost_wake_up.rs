@@ -24,8 +24,8 @@ impl Diagram {
         let message = self.broken.strip_prefix("lost wake-up: ")?;
         let (name, rest) = message.split_once(" still waits for ")?;
         let (event, _) = rest.split_once(" when its predicate is true")?;
-        // Look back only to the last gap, because the omitted steps may have changed any thread's
-        // state.
+        // Scan the rows backwards, and stop where the diagram omits steps (`Row::LeftOut`). The
+        // omitted steps may have changed any thread's state, so earlier rows are unreliable.
         let latest_first = rows.iter().rev().map_while(|row| match row {
             Row::Did(lane, act) => Some((*lane, act)),
             Row::LeftOut(_) => None,

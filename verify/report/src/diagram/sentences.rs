@@ -7,7 +7,8 @@
 pub(super) struct Actor<'a> {
     /// The name of its lane.
     pub(super) name: &'a str,
-    /// The name of the node or lock that the actor last used, or else the actor's own name.
+    /// Where the action happened: the name of the most recently used lock, such as "node 1". Falls
+    /// back to `name` if there is no named lock.
     pub(super) place: String,
     /// The name of the thread's most recent critical section. Empty for a node.
     pub(super) section: &'a str,

@@ -38,8 +38,8 @@ impl Diagram {
 struct Thread<'a> {
     /// The boxes of the critical sections that the thread is in, outermost first.
     inside: Vec<Stay>,
-    /// While the thread is awake outside any critical section, the y coordinate at which the next
-    /// segment of its lifeline starts.
+    /// The y coordinate at which the next segment of the thread's lifeline starts. Set only while
+    /// the thread is awake and outside any critical section.
     awake: Option<i32>,
     asleep: Option<(i32, &'a str)>,
     wants: Option<(u64, &'a str)>,
@@ -60,7 +60,8 @@ struct Painter<'a> {
     diagram: &'a Diagram,
     canvas: Canvas<'a>,
     threads: Vec<Thread<'a>>,
-    /// Maps the row that ends a critical section to the lanes of the threads that the section woke.
+    /// The wake-up arrows to draw. Each key is the last row of a critical section, and its value
+    /// lists the threads (by lane) that the section woke.
     wakes: BTreeMap<usize, Vec<usize>>,
 }
 
@@ -111,8 +112,8 @@ impl Repeated {
     /// The maximum length of a repeated sequence, in rows.
     const LONGEST: usize = 24;
 
-    /// Detects whether the last few rows before `from` (at most `LONGEST`) are repeated at least
-    /// twice, starting at `from`.
+    /// Looks for a sequence of rows that ends just before index `from` and is immediately followed
+    /// by at least two copies of itself. The sequence may be up to `LONGEST` rows long.
     fn find(rows: &[Row], from: usize) -> Option<Repeated> {
         (1..=from.min(Repeated::LONGEST)).find_map(|many| {
             let pattern = &rows[from - many..from];
@@ -161,12 +162,14 @@ fn whole_steps(rows: &[Row]) -> Option<usize> {
     (depth == 0 && !wants && steps > 0).then_some(steps)
 }
 
-/// Finds the wake-up arrows to draw. Maps the row that ends a critical section to the lanes of the
-/// threads that the section woke. Threads that never ran again are left out.
+/// Finds the wake-up arrows to draw. Each key of the result is the last row of a critical section,
+/// and its value lists the threads (by lane) that the section woke. Threads that never ran again
+/// are left out.
 pub(super) fn wakes(rows: &[Row]) -> BTreeMap<usize, Vec<usize>> {
     let mut all: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    // `rouses` maps a lane to the threads that its current critical section has woken. When that
-    // section ends, `roused` maps each of those threads to the section's last row.
+    // Both maps identify threads by lane. `rouses[a]` lists the threads that thread `a` has woken
+    // in its current critical section. `roused[b]` is the last row of the finished critical section
+    // that woke thread `b`.
     let mut rouses: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     let mut roused: BTreeMap<usize, usize> = BTreeMap::new();
     for (nth, row) in rows.iter().enumerate() {

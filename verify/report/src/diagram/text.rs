@@ -60,8 +60,8 @@ impl Diagram {
     }
 
     /// Whether the failure message or the diagram's text contains `part`. This is how an expected
-    /// failure is recognised. Diagrams used to omit the names in `locks`, so `part` may be written
-    /// with or without those names.
+    /// failure is recognised. The text is searched both with and without the lock names in `locks`,
+    /// because `part` may quote a diagram from an older release, which omitted those names.
     pub fn says(&self, part: &str) -> bool {
         let unnamed = Diagram {
             locks: BTreeMap::new(),

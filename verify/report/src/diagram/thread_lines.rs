@@ -56,8 +56,8 @@ impl Sign {
     }
 }
 
-/// What a thread is in the middle of. If the execution ends in this state, a final `?` line shows
-/// it.
+/// A thread's unfinished operation. Operations that are still unfinished when the execution ends
+/// are listed at the bottom of the diagram, marked with `?`.
 #[derive(Clone, Copy)]
 enum Open<'a> {
     Wants(u64, &'a str),

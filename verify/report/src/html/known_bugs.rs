@@ -121,7 +121,7 @@ pub(super) fn happens(id: &str, bug: &Bug) -> Markup {
     }
 }
 
-/// Describes a kind of check (`level`) in a phrase that can follow "found".
+/// Returns the words that follow "found" for this kind of check, such as "by an ordinary test".
 pub(super) fn by(level: &str) -> &'static str {
     match level {
         "compiler" => "by the compiler: it does not compile",

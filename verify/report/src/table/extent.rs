@@ -10,7 +10,7 @@ pub(crate) enum Extent {
     Complete,
     /// Every interleaving of the phase in which the threads race.
     OnePhase,
-    /// A fixed list of inputs, faults or scenarios, each on one schedule.
+    /// A fixed list of inputs, faults or scenarios, each run with only one thread interleaving.
     CaseList,
     /// Every order of messages, within the bounds of an exploration.
     Bounded,
@@ -21,9 +21,9 @@ pub(crate) enum Extent {
     Partial,
 }
 
-/// The search limits that models impose on purpose, each identified by a prefix of its description.
-/// The descriptions are stable, because they are keys in the `--json` output. Any limit not listed
-/// here makes a search `Partial`.
+/// The restrictions that models deliberately put on their searches, each with the resulting
+/// `Extent`. Any other restriction makes a search `Partial`. A restriction is matched by the start
+/// of its description, which is stable because it is a key in the `--json` output.
 const DESIGNED_LIMITS: [(&str, Extent); 5] = [
     ("the search stops when each racing thread", Extent::OnePhase),
     ("the search runs from one wake-up", Extent::OnePhase),

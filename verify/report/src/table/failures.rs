@@ -70,8 +70,9 @@ pub(crate) fn diagram_text(failure: &Failure) -> String {
 fn rank(row: &ModelRow, failure: &Failure) -> (bool, bool, usize) {
     let steps = match failure.drawing.as_ref().map(|drawing| &drawing.story) {
         Some(Story::Threads(rows)) => rows.len(),
-        // Make the lengths comparable. A node's step corresponds to one critical section, which
-        // takes about four rows: request, enter, change and leave.
+        // Scale the length, so that it can be compared with the row count of a thread diagram. A
+        // node's step is one critical section, which a thread diagram shows in about four rows:
+        // request, enter, change and leave.
         Some(Story::Nodes(journey)) => 4 * journey.hops.len(),
         None => usize::MAX,
     };

@@ -50,8 +50,8 @@ pub struct Places {
     /// The maximum number of threads that took a lock in any one execution, not counting the
     /// model's setup and final check. Set only after a complete search.
     pub threads: Option<usize>,
-    /// Maps a description of each limit that restricted the search to the number of executions that
-    /// the limit affected.
+    /// The limits that restricted the search. Each key describes a limit, and its value is the
+    /// number of executions affected.
     #[serde(default)]
     pub limits: BTreeMap<String, u64>,
     /// Whether a thread advanced a virtual clock in any execution.
@@ -64,16 +64,18 @@ pub struct Places {
     /// how to avoid that.
     #[serde(default)]
     pub causes: Vec<String>,
-    /// True if the failure does not indicate a bug, but only that the check cannot run with delayed
-    /// replies or extra context switches. The parent falls back to a search without them.
+    /// True if the check failed only because it cannot run with the delayed replies or extra
+    /// context switches that the harness injects. This is not a bug, so the parent process falls
+    /// back to a search that injects neither.
     #[serde(default)]
     pub needs_plain_search: bool,
-    /// True if the failed execution delayed a reply until a long timeout expired. The parent then
-    /// repeats the search with `--patient`, in which replies arrive before such timeouts.
+    /// True if, in the failed execution, the harness held back a reply until a long timeout
+    /// expired. The parent process then repeats the search with `--patient`, which delivers replies
+    /// before long timeouts expire.
     #[serde(default)]
     pub needs_patient_search: bool,
-    /// The execution budget for the finer search, which samples extra context switches. Set once
-    /// the normal searches of a user's check have finished.
+    /// The maximum number of executions for the follow-up ("finer") search of a user's check, which
+    /// samples extra context switches. Set once the check's normal searches have finished.
     #[serde(default)]
     pub finer_budget: Option<u64>,
     /// The output of the failed execution. The parent process captures it and fills in this field.

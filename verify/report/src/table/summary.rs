@@ -62,8 +62,8 @@ fn sentence(rows: &[&ModelRow], what: &str, how: &str, unit: &str, end: &str) ->
     (!rows.is_empty()).then(|| format!("{passed} of {all} {how}: {size}{end}."))
 }
 
-/// Returns the verdict on loom searches. The rows are grouped by how completely they were searched,
-/// with one sentence per group, followed by the reasons why any searches were partial.
+/// Returns the lines of the verdict on loom searches. Groups the rows by how complete their
+/// searches were, and writes one sentence per group. For partial searches, also lists the reasons.
 ///
 /// `what` is the noun for a row, such as "model". `end` is appended to the sentence about the
 /// complete searches.
@@ -151,8 +151,9 @@ pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
     lines
 }
 
-/// Summarises the remaining kinds of check in one sentence. Each kind is given as its rows, a noun
-/// to pluralise, and a suffix such as " of the course".
+/// Summarises in one sentence the checks that get no sentence of their own in the verdict. Each
+/// element of `kinds` holds the rows of one kind of check, a noun to pluralise, and a suffix such
+/// as " of the course".
 fn others(kinds: [(&[&ModelRow], &str, &str); 4]) -> Option<String> {
     let rows = || kinds.iter().flat_map(|(rows, ..)| *rows);
     let (passed, all) = (rows().filter(|row| row.passed()).count(), rows().count());

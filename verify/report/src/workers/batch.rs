@@ -22,8 +22,8 @@ pub struct Planned {
     pub cost: u64,
     /// For a deliberately broken check, text that its failure message must contain.
     finds: Option<&'static str>,
-    /// Set by `Check::strict`. If true, a user's check also fails when only the finer search, which
-    /// samples extra context switches, finds a failure.
+    /// Whether a failure in the follow-up ("finer") search, which samples extra context switches,
+    /// fails the check. Users set this with `Check::strict`.
     pub is_strict: bool,
 }
 
@@ -48,8 +48,9 @@ impl Planned {
     fn search(&self, progress: &dyn Fn(u64), stop: &AtomicBool) -> Option<Outcome> {
         let outcome = self.outcome(&self.run, progress, stop)?;
         // A deliberately broken program can fail in several ways, and the search order decides
-        // which failure is found first. After an unexpected failure, retry with only the plain
-        // unbounded search, which may reach the expected failure first.
+        // which failure is found first. After an unexpected failure, retry without preemption
+        // bounds or delayed replies. That changes the order, so the expected failure may come
+        // first.
         let failure = outcome.row.failure.as_ref();
         let is_other = |it: &Failure| it.drawing.is_some() && !it.message.contains(NO_PROGRESS);
         if self.finds.is_some()
@@ -134,8 +135,9 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// With `fail_fast`, the cheapest checks start first and the first failure ends the batch.
-    /// Otherwise the longest start first, so that no core is idle at the end.
+    /// Creates a batch. With `fail_fast`, the shortest checks start first and the first failure
+    /// ends the batch. Otherwise the longest checks start first, so that no core is idle at the
+    /// end.
     pub fn new(quiet: bool, fail_fast: bool) -> Batch {
         Batch {
             quiet,

@@ -234,7 +234,8 @@ impl<'a> Screen<'a> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lists the running jobs if stderr is not a terminal, where progress bars would show them.
+    /// Prints the list of running jobs. Does nothing if stderr is a terminal, because the progress
+    /// bars already show the jobs.
     fn remind(&self) {
         if !self.live {
             eprintln!("{}", layout::shortened(&self.reminder()));

@@ -24,8 +24,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// the child's own subprocesses may keep the pipe open.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// How long past the stall limit the parent waits, at most, before it kills a child. This gives a
-/// hung model time to report the hang itself, with a diagram.
+/// The maximum extra time that a child gets after `stall_limit` expires, before the parent kills
+/// it. This lets a hung model report the hang itself, with a diagram.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// The prefix of the failure message for a check that hangs.
@@ -157,8 +157,9 @@ impl Run {
         Run { echoes, ..self }
     }
 
-    /// Prepares to run a user's check. If the check turns out to advance the clocks itself, it is
-    /// restarted with `--scripted`, in which timeouts do not expire on their own.
+    /// Prepares to run a user's check. By default, its timeouts may expire at any moment. If the
+    /// check turns out to advance the virtual clocks itself, it is restarted with `--scripted`,
+    /// which disables these spontaneous timeouts.
     #[doc(hidden)]
     pub fn of_user(program: &Path, name: &str) -> Run {
         Run {
@@ -167,8 +168,8 @@ impl Run {
         }
     }
 
-    /// Returns a variant of this run that skips the searches with a preemption bound or delayed
-    /// replies. Returns `None` unless this is a user's check.
+    /// Returns a variant of this run that performs only the basic search, with no preemption bound
+    /// and no delayed replies. Returns `None` unless this is a user's check.
     pub(super) fn plain(&self) -> Option<Run> {
         self.is_users.then(|| self.clone().with(&["--plain"]))
     }
@@ -291,10 +292,13 @@ impl Run {
         } else if message.is_none() {
             stderr += &status.to_string();
         }
-        // A user's check that advances the clocks itself must be rerun with `--scripted`, so that
-        // timeouts do not expire on their own. Such a timeout may also have failed the check before
-        // it first advanced a clock. In that case, rerun it as a probe, and use the probe's result
-        // only if the check does advance a clock.
+        // By default, a timeout in a user's check may expire at any moment. A check that advances
+        // the virtual clocks itself must be rerun with `--scripted`, which disables these
+        // spontaneous timeouts.
+        //
+        // A spontaneous timeout can also fail such a check before the check has touched a clock. So
+        // any failure that involves a timeout gets a trial rerun (`--probe`). The trial's result is
+        // used only if the check turns out to advance a clock.
         if self.is_users && (places.moves_clocks || places.has_timeout) {
             let mut again = Run {
                 is_users: false,

@@ -5,7 +5,7 @@ use crate::output::layout;
 use crate::output::words::thousands;
 use crate::table::{Extent, Failure, ModelRow, Searched, failures};
 
-/// Whether the row belongs to a model of threads, not to an exploration.
+/// Whether the row counts executions, as a loom model does. An explicit-state search counts states.
 pub fn is_of_threads(row: &ModelRow) -> bool {
     matches!(row.searched, Searched::Executions { .. })
 }

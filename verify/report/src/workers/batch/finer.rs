@@ -1,9 +1,9 @@
 //! Merges the results of the two searches that model-check a user's code.
 //!
 //! The normal search treats a critical section and the code after it as one atomic step. A second,
-//! *finer* search samples context switches that the normal search does not try. The atomic steps
-//! are documented, so a user's check may rely on them. A failure that only the finer search finds
-//! is therefore just a caveat on the verdict, unless the user opted in with `Check::strict`.
+//! *finer* search samples additional context switches. A user's check may rely on the normal
+//! search's atomicity, because it is documented. So a failure in the finer search only adds a
+//! caveat to the verdict, unless the user has made it fatal with `Check::strict`.
 
 use std::sync::atomic::AtomicBool;
 
