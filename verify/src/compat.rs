@@ -1,4 +1,4 @@
-//! The module names of earlier releases. Each module re-exports what replaced it.
+//! Keeps the module names of earlier releases working, as deprecated re-exports of the new modules.
 
 #![allow(
     missing_docs,

@@ -74,9 +74,9 @@ pub(crate) const MODELS: &[Model] = &[
     },
 ];
 
-/// Whether this model stops exploring interleavings once all its threads are asleep. Such a model
-/// cannot use loom's `Condvar`, which may still switch threads after a thread has announced that it
-/// is going to sleep.
+/// Whether this model stops exploring interleavings once all its threads have announced that they
+/// are going to sleep. Such a model cannot use loom's `Condvar`, which may switch threads between a
+/// thread's announcement and its actual sleep.
 pub(crate) fn stops_at_rest(model: &Model) -> bool {
     const GENERATED: &[&str] = &["races", "histories", "campaigns", "proposals", "walks"];
     let name = model.name.strip_prefix("small-raft-");

@@ -316,7 +316,8 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
         report.models(&shown, &scope)?;
         println!("Report: {}", report.page().display());
     }
-    // Copy the rows back, because `compare` fails a row whose execution count has changed.
+    // `compare` may have marked some of `rows` as failed because their execution counts changed.
+    // Copy the rows back, so that `outcomes` includes those failures.
     for (outcome, row) in outcomes.iter_mut().zip(&rows) {
         outcome.row = row.clone();
     }
@@ -343,12 +344,12 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     Ok(new.is_empty() && rows.iter().all(ModelRow::passed))
 }
 
-/// Returns a copy of `rows` for the printed verdict and the HTML report. If the user's source has
-/// operations that loom does not search completely, such as atomics, each kind is added as a limit
-/// of the search.
+/// Returns a copy of `rows` with caveats added, for the printed verdict and the HTML report. Loom
+/// skips some interleavings of certain operations, such as atomics. Each kind of such operation in
+/// the user's source adds one caveat to the rows' `bounds`.
 ///
-/// A source scan cannot tell which checks execute those operations, so all checks get the limits.
-/// `--json` uses the original rows, which list only limits observed during a search.
+/// A source scan cannot tell which checks execute those operations, so all checks get the caveats.
+/// `--json` uses the original rows, which list only the limits observed during a search.
 fn with_missed_orders(rows: &[ModelRow]) -> Vec<ModelRow> {
     let (limits, mut rows) = (missed_orders::find(&SOURCES), rows.to_vec());
     for row in rows.iter_mut().filter(|row| row.found.is_none()) {

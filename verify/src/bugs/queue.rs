@@ -1,9 +1,9 @@
 //! Distributes the planted bugs among parallel workers, each with its own copy of the source.
 //!
 //! Compiling takes most of the time. The queue therefore groups bugs that need the same build and
-//! change the same file, which keeps incremental builds small. Half of the workers start at each
-//! end of the queue. Each worker thus meets fewer kinds of build, and compiles from scratch less
-//! often.
+//! change the same file, which keeps incremental builds small. Half of the workers take bugs from
+//! the front of the queue, and the others from the back. Each worker thus sees only some of the
+//! groups, and compiles from scratch less often.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};

@@ -26,7 +26,8 @@ fn select(options: &Options) -> Result<(Vec<Bug>, usize), String> {
     let bugs: Vec<Bug> = all.iter().filter(wanted).cloned().collect();
     let others = all.len() - bugs.len();
     if bugs.is_empty() {
-        // With --exact, only an id can match. Otherwise the words of a title can match, too.
+        // Collect candidates for the suggestions in the error message: all bug IDs and, unless
+        // `--exact` was given, the words of the bugs' titles.
         let words = all
             .iter()
             .flat_map(|bug| bug.title.split(|c: char| !c.is_alphanumeric() && c != '-'));
@@ -219,8 +220,9 @@ pub(super) fn run(
     if let Some(report) = &report {
         let scope = Scope {
             others,
-            // The HTML report blames skipped bugs on the name filter, so omit the filter if
-            // `--changed` or `--partition` also skipped bugs.
+            // If the HTML report is given a name filter, it says that the filter excluded all
+            // skipped bugs. That may be false with `--changed` or `--partition`, so omit the filter
+            // there.
             filter: options
                 .filter
                 .clone()
@@ -252,7 +254,8 @@ fn print_note(options: &Options, note: &str) {
 fn print_results(rows: &[BugRow], has_diagrams: bool) {
     let mut table = rows.to_vec();
     for row in &mut table {
-        // A test's message is only its name and seed, so it repeats nothing and can stay.
+        // Keep the message of a test even if diagrams are printed. It holds only the test's name
+        // and seed, so it does not duplicate the failure output.
         let is_of_test = matches!(&row.level[..], "test" | "simulation");
         if !row.passed() || has_diagrams && row.diagram.is_some() && !is_of_test {
             row.message.clone_from(&row.check);
@@ -316,8 +319,9 @@ fn list(bugs: &[Bug]) {
     print_list(bugs.iter().map(line));
 }
 
-/// The diagram of the cheapest check that drew one, or else the output of the cheapest check.
-/// `None` if the check that the page names first did not find the bug.
+/// Picks the diagram to store for `bug`, taking it from the cheapest check that drew a diagram. If
+/// no check did, falls back to the text output of `bug.check`. Returns `None` if `bug.check` did
+/// not find the bug.
 fn best_diagram(bug: &Bug, rows: &[BugRow]) -> Option<StoredDiagram> {
     let shown = bug.checks().filter_map(|by| {
         let row = rows.iter().find(|row| row.check == by.to_string())?;

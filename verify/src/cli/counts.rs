@@ -1,5 +1,5 @@
-//! The stored execution and state counts of the searches. They serve as cost estimates for
-//! scheduling the checks. A count that has changed produces a note, not a failure.
+//! Stores how many executions or states each search is expected to visit. These counts serve as
+//! cost estimates for scheduling the checks. A changed count produces a note, not a failure.
 
 use std::fs;
 

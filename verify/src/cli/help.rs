@@ -35,8 +35,8 @@ fn for_help() -> Command {
 
 fn rejects(call: &[String], option: &Arg) -> bool {
     let name = option.get_long().unwrap_or_default();
-    // Try the option as a flag, with a number and with `K/N`. Every option takes one of these
-    // forms.
+    // Try `--name`, `--name=1` and `--name=1/1`. Every option accepts one of these forms, so if all
+    // three fail, the subcommand rejects the option itself.
     ["", "=1", "=1/1"].iter().all(|value| {
         let words = [call, &[format!("--{name}{value}")]].concat();
         !Arguments::try_parse_from(words).is_ok_and(|arguments| arguments.task().is_ok())

@@ -150,8 +150,8 @@ pub const STACKS: &[Stacks] = &[
         name: "checker-stacks",
         property: "models have the same results on reused stacks as on new ones",
         size: Size::Larger,
-        // A varied set of small models: with and without `Start::Gated`, and with crashes, three
-        // nodes or waiting callers.
+        // A varied set of small models. They differ in how their threads are started (`Start`), and
+        // some have crashes, three nodes or waiting callers.
         models: &[
             "votes-3",
             "cluster-3-candidates-of-3",

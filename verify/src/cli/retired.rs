@@ -175,8 +175,9 @@ fn names_a_former_case(word: &str) -> bool {
     !word.starts_with('-') && word.split('-').any(is_name) && word.split('-').all(is_known)
 }
 
-/// Replaces `--measure` with `--also`, which likewise runs every check that finds a bug. With
-/// `--bless`, the flag is just dropped, because `--bless` cannot be combined with `--also`.
+/// Replaces the retired `--measure` with `--also`, which likewise runs every check that finds a
+/// bug. If `--bless` was given, only removes `--measure`, because `--bless` conflicts with
+/// `--also`.
 fn measure(given: &[OsString]) -> Replacement {
     let mut words = given.to_vec();
     words.retain(|word| word != "--measure");

@@ -33,8 +33,8 @@ pub(super) fn run(arguments: &WorkerArguments, fresh_stacks: bool) -> Option<Exi
     Some(run_programs(name))
 }
 
-/// Reads random programs from standard input and runs each under loom, for the named comparison
-/// with the brute-force search.
+/// Runs the loom side of the self-test `name`, which compares loom with a brute-force search. The
+/// random programs to run arrive on standard input.
 fn run_programs(name: &str) -> ExitCode {
     let Some(check) = CHECKS.iter().find(|check| check.name == name) else {
         eprintln!("unknown comparison {name}");
@@ -137,8 +137,9 @@ fn check_the_checker(check: &'static Check) {
     }
 }
 
-/// Returns the models on which to compare the condition variables. Deliberately broken lessons are
-/// excluded, because their search stops at the first failure.
+/// Returns the models that `compare_waits` runs with both condition variable implementations. The
+/// course's deliberately broken examples are excluded, because their searches stop at the first
+/// failure.
 fn models_of(subject: Subject) -> Vec<&'static Model> {
     let good = course::all().filter(|lesson| lesson.finds.is_none());
     let all = all_models().chain(good.map(|lesson| &lesson.model));
@@ -158,8 +159,9 @@ fn models_of(subject: Subject) -> Vec<&'static Model> {
 fn compare_waits(comparison: &Comparison) {
     let current = Arc::new(Mutex::new(""));
     let there = current.clone();
-    // Install the panic hook only once, because loom's coroutines wrap it in a hook of their own.
-    // The hook reads the name of the running model from `current`.
+    // Install one panic hook for all models, because loom's coroutines wrap the installed hook, and
+    // a second `set_hook` would discard their wrapper. Our hook reads the name of the running model
+    // from `current`.
     std::panic::set_hook(Box::new(move |info| {
         let name = *there.lock().unwrap_or_else(PoisonError::into_inner);
         let message = format!("{name} fails: {}", panic_message(info.payload()));

@@ -16,8 +16,8 @@ use biglock_spec::Watched;
 use biglock_spec::invariants::enforce;
 use biglock_verify_report::diagram::FIRST_MONITOR;
 
-/// One note for each operation in the small Raft's source that loom cannot search completely. Every
-/// model reports these notes as limits of its search.
+/// Warnings about operations in the small Raft's source for which loom skips some interleavings.
+/// Every model reports these warnings, to show that its search may be incomplete.
 static UNCHECKED: LazyLock<Vec<String>> = LazyLock::new(|| {
     let notes = Source::of_node().unchecked().into_iter();
     notes

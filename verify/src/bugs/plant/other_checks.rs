@@ -1,4 +1,5 @@
-//! Runs all checks listed on a planted bug's page, to confirm which find the bug and which miss it.
+//! Runs every check listed on a planted bug's page, and confirms that each check finds or misses
+//! the bug as the page claims.
 
 use std::process::{Command, Stdio};
 

@@ -27,8 +27,10 @@ pub struct Arguments {
 }
 
 impl Arguments {
+    /// Parses the command-line arguments of `cargo many`.
+    ///
     /// # Errors
-    /// If the number or the filter is missing or invalid.
+    /// If the number of runs or the test name filter is missing or invalid.
     pub fn parse(arguments: Vec<String>) -> Result<Arguments, String> {
         const USAGE: &str = "for example `cargo many 1000 re_election`";
         let mut arguments = arguments.into_iter();

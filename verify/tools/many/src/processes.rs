@@ -52,8 +52,8 @@ impl Processes {
         status.map(Some)
     }
 
-    /// Kills all processes, and lets none start after that. Returns the names of those that were
-    /// running, with their run times in seconds.
+    /// Kills all running test processes, and prevents new processes from starting. Returns the name
+    /// of each killed process and how many seconds it had run.
     pub fn kill(&self) -> Vec<(String, u64)> {
         let mut running = self.running();
         running.ended = true;

@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-/// The interval between progress updates on a terminal, and in a file or pipe. The second is
-/// longer, because there each update adds a line instead of overwriting the previous one.
+/// The intervals between progress updates. Updates to a file or pipe (`FILE`) are less frequent,
+/// because each adds a line, whereas on a terminal each overwrites the previous update.
 const TERMINAL: Duration = Duration::from_millis(500);
 const FILE: Duration = Duration::from_secs(10);
 

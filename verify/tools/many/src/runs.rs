@@ -131,7 +131,8 @@ pub fn repeat(
     })
 }
 
-/// Runs a test once. Returns whether it passed, or `None` if the runs have ended.
+/// Runs a test once, and returns whether it passed. Returns `None` without starting the test if
+/// `Processes::kill` has already been called.
 fn run_once(
     processes: &Processes,
     test: &Test,
@@ -155,8 +156,8 @@ fn run_once(
     Ok(status.map(|status| status.success()))
 }
 
-/// A temporary directory for the tests' output. The output goes to files, because reading a pipe to
-/// its end would block as long as any process that a test left behind keeps the pipe open.
+/// A temporary directory for the tests' output files. Pipes would not work: a test may leave behind
+/// a process that keeps the pipe open, and reading to the end would then block.
 struct Folder(PathBuf);
 
 impl Folder {

@@ -26,8 +26,8 @@ pub struct Command {
 impl Command {
     /// Returns the words after `prefix`, or `None` if the command does not begin with `prefix`.
     ///
-    /// Drops `...` and optional arguments in square brackets. `samples` maps placeholders to
-    /// example values, which are also substituted on both sides of a `=`, as in `ID=ADDR`.
+    /// Drops `...` and optional arguments in square brackets. Replaces each placeholder with its
+    /// example value from `samples`. In a word such as `ID=ADDR`, each side is replaced separately.
     pub fn arguments(&self, prefix: &str, samples: &[(&str, &str)]) -> Option<Vec<String>> {
         let mut words = self.words.iter().map(String::as_str);
         let mut prefix = prefix.split(' ');

@@ -8,8 +8,8 @@ const MAX_NAMES: usize = 3;
 /// one letter in three to differ.
 const ALIKE: u64 = 650;
 
-/// Returns the `names` that resemble the mistyped name `wrong`, either as a whole or in their first
-/// words. The most similar name comes first.
+/// Returns the `names` that resemble the mistyped name `wrong`, most similar first. A name also
+/// qualifies if only its first words resemble `wrong`.
 pub fn near<'a>(wrong: &str, names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let wrong = wrong.to_lowercase();
     let mut near: Vec<(u64, &str)> = names
