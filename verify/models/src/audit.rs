@@ -101,8 +101,8 @@ const AGREES: Check = Check {
     finds: None,
 };
 
-/// The base for checks that are misconfigured on purpose, so that the brute-force search must find
-/// a state that loom does not.
+/// The base for checks that are misconfigured on purpose. In each of them, the brute-force search
+/// must find a state that loom misses.
 const MISSES: Check = Check {
     finds: Some("by brute force alone"),
     ..AGREES
@@ -112,8 +112,8 @@ const MISSES: Check = Check {
 /// different locks.
 const UNORDERED: &str = "checker-unordered-locks";
 
-/// All comparisons of loom with the brute-force search. The two searches must agree in the first
-/// two. The rest are broken on purpose, and must find a difference.
+/// All comparisons of loom with the brute-force search. `checker-agrees` and `checker-agrees-small`
+/// must find no difference. The others are broken on purpose, and must find a difference.
 pub const CHECKS: &[Check] = &[
     Check {
         name: "checker-agrees",
@@ -239,8 +239,9 @@ pub const GOALS: &[&str] = &[
     "states that span several mutexes",
 ];
 
-/// Compares loom with the brute-force search on the random programs numbered `programs`, generated
-/// from `seed`. Stops at the first difference, and shrinks that program for the report.
+/// Generates one random program from `seed` for each index in `programs`, and compares loom with
+/// the brute-force search on it. Stops at the first program whose results differ, and shrinks that
+/// program for the report.
 ///
 /// `program` is the path of the worker executable. `progress` receives the number of executions so
 /// far.

@@ -27,8 +27,8 @@
 //! | [`call`] | the first bug in the lecture's Raft: a lock is held during a call |
 //! | [`ballot`] | the second bug in the lecture's Raft: after locking again, check again |
 //!
-//! Many of these mistakes, and those of the lecture's debugging session, can also be planted in the
-//! real source: K1 to K17 in `verify/bugs`.
+//! Many of these mistakes can also be planted in Biglock's own source, as can the bugs from the
+//! lecture's debugging session: see the patches K1 to K17 in `verify/bugs`.
 //!
 //! [`Monitor`]: biglock::lock::Monitor
 
@@ -119,8 +119,8 @@ pub fn all() -> impl Iterator<Item = &'static Lesson> {
     .flatten()
 }
 
-/// A builder for the programs of one file. It holds the IDs of the rules in
-/// `verify/report/data/rules.json` that they cover.
+/// A builder for the example programs of one file. The field lists the rules that those programs
+/// cover, by their IDs in `verify/report/data/rules.json`.
 struct Chapter(&'static [&'static str]);
 
 impl Chapter {
@@ -171,7 +171,7 @@ impl Chapter {
 /// What the search has shown about a program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// In some execution, its result is wrong or a thread never ends.
+    /// In some execution, the program's result is wrong or a thread never ends.
     Wrong,
     /// The result is always correct, but some execution does needless work or is needlessly slow.
     Wasteful,
@@ -214,9 +214,11 @@ pub struct Waste {
 }
 
 impl Waste {
-    /// Makes the harness search the model twice, first allowing waste and then forbidding it. Call
-    /// this before any other `World::choose`. The first choice changes last, so all other choices
-    /// are then checked for correctness before waste can fail the model.
+    /// Makes the harness search the model twice: first for wrong results only, and then for
+    /// needless work or delay (waste) as well.
+    ///
+    /// Call this before any other `World::choose`. The first choice acts as the outermost loop, so
+    /// every case is then checked for correctness before any is checked for waste.
     pub fn search(world: &World) -> Waste {
         let is_allowed = world.choose([true, false]);
         Waste { is_allowed }

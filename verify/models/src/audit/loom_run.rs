@@ -136,8 +136,9 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
     }
     let both = |wait| ways.iter().map(move |&way| (way, wait));
     let mut searches = Vec::from_iter(waits.into_iter().flat_map(both).map(|how| (how, false)));
-    // With several mutexes, add a search that also compares the intermediate states. Of the
-    // deliberately broken checks, only `UNORDERED` needs this search to expose its fault.
+    // If the program has several mutexes, add a search that compares intermediate states as well as
+    // final ones. The deliberately broken checks skip this search, except for `UNORDERED`, whose
+    // fault shows only in intermediate states.
     if searched.program.mutexes > 1 && (check.finds.is_none() || check.name == UNORDERED) {
         searches.push(((ways[ways.len() - 1], Wait::WithoutRepeats), true));
     }
@@ -171,8 +172,9 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
     verdict
 }
 
-/// Builds the verdict after loom has panicked with `message`. An expected deadlock is not a
-/// difference, provided that the brute-force search found the same final state.
+/// Builds the verdict after loom has panicked with `message`. The panic counts as a disagreement
+/// with the brute-force search, unless it reports an expected deadlock in a state that the
+/// brute-force search also found.
 fn broke(message: &str) -> Verdict {
     let Some(searched) = locked(&NOW).take() else {
         return Verdict {
@@ -218,8 +220,9 @@ fn differ<T: Ord + Display>(loom: &BTreeSet<T>, brute: &BTreeSet<T>) -> Option<S
     (!text.is_empty()).then(|| text.trim_end().into())
 }
 
-/// Whether any thread locks a mutex while holding another. The intermediate states of such a
-/// program cannot be compared, because loom does not switch threads between two unlocks.
+/// Whether any thread locks a mutex while holding another. Loom does not switch threads between two
+/// unlocks, so for such a program only the final states can be compared with the brute-force
+/// search.
 fn nests(program: &Program) -> bool {
     program.threads.iter().any(|thread| {
         let locks = (thread.iter()).filter(|op| matches!(op, Op::Lock(_) | Op::Unlock(_)));
@@ -515,9 +518,9 @@ impl Run {
         })
     }
 
-    /// Starts the threads as `harness::execute` does. With `Barrier::Held`, the main thread holds
-    /// all mutexes until each new thread has blocked on its first one. This replaces the program's
-    /// thread 0, which must do nothing but spawn.
+    /// Spawns the program's threads the way the harness spawns a model's. This function stands in
+    /// for thread 0, so that thread must consist only of spawns. With `Barrier::Held`, all mutexes
+    /// stay locked until every new thread has blocked.
     fn pass_barrier(self: &Arc<Run>, barrier: Barrier) {
         stop_exploring();
         let held: Vec<_> = match barrier {

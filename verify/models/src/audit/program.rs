@@ -19,8 +19,8 @@ pub enum Op {
     Write(u8, u8),
     /// Increments the guarded number.
     Add(u8),
-    /// Sets the guarded number to the value that this thread last read, plus one. If that read was
-    /// in an earlier critical section, this can lose another thread's update.
+    /// Sets the guarded number to the value that this thread last read, plus one. If the thread has
+    /// released the mutex since that read, the write can overwrite another thread's update.
     Put(u8),
     /// Waits on this condition variable, without a condition.
     Wait(u8),
@@ -147,8 +147,8 @@ impl Program {
             let worker = (0..sections).flat_map(|_| program.section(rng)).collect();
             program.threads.push(worker);
         }
-        // Usually thread 0 begins by spawning all workers. Occasionally it holds a lock while doing
-        // so, or leaves it to worker 1 to spawn the last worker.
+        // Usually thread 0 begins by spawning all workers. There are two occasional variations:
+        // thread 0 holds a lock while spawning, or worker 1 spawns the last worker.
         let mut main: Vec<Op> = (1..=workers).map(Op::Spawn).collect();
         if rng.u8(..6) == 0 {
             main.pop();

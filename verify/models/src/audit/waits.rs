@@ -31,8 +31,8 @@ pub struct Comparison {
 /// What a comparison searches.
 #[derive(Clone, Copy)]
 pub enum Subject {
-    /// One shard of the default models and the course's correct example programs: every [`PARTS`]th
-    /// one, starting at this index.
+    /// The shard with this index. The default models and the course's correct example programs are
+    /// distributed round-robin over [`PARTS`] shards.
     Part(usize),
     /// The model, or example program from the course, that has this name.
     Named(&'static str),
@@ -102,8 +102,8 @@ pub struct Sums {
 }
 
 impl Sums {
-    /// Reports the totals as reachability goals. A goal with a count of zero fails the check, so it
-    /// cannot pass without having compared anything.
+    /// Reports the totals as reachability goals. A goal with a count of zero is a failure, so a
+    /// check that compared nothing cannot pass.
     pub fn goals(&self) -> BTreeMap<String, u64> {
         let goals = [
             (MODEL, self.models),
@@ -154,8 +154,9 @@ impl Comparison {
         Ok(())
     }
 
-    /// Compares the two condition variables on the model's current combination of choices. Skips
-    /// the combination if at most one thread takes locks.
+    /// Searches the model with both condition variables, for the current combination of `choose`
+    /// results, and compares the lock orders. Skips the comparison if at most one thread takes
+    /// locks.
     fn compare(&self, combinations: &Combinations, sums: &mut Sums) -> Result<(), String> {
         let search = |wait| {
             let before = combinations.executions();

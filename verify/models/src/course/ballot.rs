@@ -6,8 +6,8 @@
 //! A late vote from term 1 then completes server 1's majority, so term 2 has two leaders. The rule:
 //! recheck your assumptions after reacquiring a lock.
 //!
-//! It is not enough to check that the server is still a candidate, because it may be a candidate in
-//! a later term. It is enough to check that its term is still the term of the vote.
+//! Checking that the server is still a candidate does not fix the bug, because the server may be a
+//! candidate in a later term. The fix is to check that its current term equals the vote's term.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -116,11 +116,11 @@ impl Server {
     }
 }
 
-/// Whether a server may count a vote that was requested in this term.
+/// Decides whether a server may count a vote that it requested in `term`.
 type Check = fn(&Server, term: u64) -> bool;
 
-/// A server that requests and counts votes. It does not hold its own lock during a request, which
-/// takes the voter's lock. It takes its own lock afterwards, to count the vote.
+/// A server that requests and counts votes. It holds only the voter's lock while requesting a vote,
+/// and only its own lock while counting the vote.
 #[derive(Clone)]
 struct Candidate {
     id: u64,

@@ -103,8 +103,8 @@ impl Web {
     }
 
     /// Asserts that every page was fetched. Also reports the crawler as wasteful if one thread
-    /// fetched more pages than the longest chain of links has, because some of those pages could
-    /// have been fetched in parallel.
+    /// fetched more than `LONGEST_PATH` pages, because some of those pages could have been fetched
+    /// in parallel.
     fn judge(&self, waste: Waste) {
         let fetched = self.fetched.lock().expect("no thread panics");
         let pages: Vec<u8> = fetched.keys().copied().collect();

@@ -1,4 +1,4 @@
-//! Data races: Go finds them while a program runs, Rust when it compiles one.
+//! Data races: Go finds them at run time, and Rust at compile time.
 //!
 //! A data race: two threads access the same data at the same time, and at least one of them writes.
 //! `go run -race` reports a race that happens in this run. If it reports none, the program may

@@ -1,12 +1,12 @@
 //! A thread that does something every 100 ms until it is stopped.
 //!
 //! A leader sends heartbeats until its server is killed. The lecture recommends the simplest loop:
-//! check a flag under the lock, send, sleep. A kill during the sleep is noticed after it, at most
-//! 100 ms later, and that is early enough. If the thread must end at once, it waits on a condition
-//! variable, and the kill wakes it.
+//! check a flag under the lock, send, sleep. If the server is killed during the sleep, the loop
+//! notices at most 100 ms later, which is soon enough. A thread that must exit immediately waits on
+//! a condition variable instead, so that the kill can wake it.
 //!
-//! The flag needs the lock although it is only one bit. Without it, the compiler may assume that no
-//! other thread changes the flag, and read it once, before the loop.
+//! Even a one-bit flag needs the lock. Otherwise the compiler may assume that no other thread
+//! changes the flag, and read it only once, before the loop.
 
 use std::time::Duration;
 

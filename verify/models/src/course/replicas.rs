@@ -1,8 +1,8 @@
 //! Sending a request to several replicas, and using the first reply.
 //!
-//! One server may be slow. So a client asks three replicas at once, with one thread each, and uses
-//! the reply that comes first. No thread receives the other two replies. In an unbuffered channel
-//! their senders wait for ever, and every request leaks two threads.
+//! Any one server may be slow, so a client asks three replicas at once, with one thread each, and
+//! uses the first reply. Nobody receives the other two replies. If the reply channel is unbuffered,
+//! the threads that send those replies block forever, so every request leaks two threads.
 
 use super::channel::Channel;
 use super::{Chapter, Lesson};

@@ -1,9 +1,9 @@
 //! How long must a server remember its replies?
 //!
 //! A server that remembers its replies can recognise a duplicate request, but its table must not
-//! grow forever. So each client numbers its requests, and each request says up to which number the
-//! client has received all replies. The server can forget those replies. It must remember the
-//! number, though, because a delayed duplicate would otherwise look like a new request.
+//! grow forever. So each client numbers its requests, and includes a cumulative ack in each: "I
+//! have all replies up to request N". The server can then forget those replies. It must still
+//! remember N, because a delayed duplicate would otherwise look like a new request.
 
 use std::collections::BTreeMap;
 
