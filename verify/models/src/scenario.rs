@@ -29,8 +29,8 @@ struct Inner {
     own_threads: AtomicUsize,
     /// Whether the node's apply thread runs in this check.
     applies: Arc<AtomicBool>,
-    /// The nodes whose background threads run in this check. They are stopped when the user's last
-    /// thread finishes, so that those threads exit too.
+    /// The nodes whose background threads run in this check. When the user's last thread finishes,
+    /// these nodes are stopped so that their background threads exit too.
     running: Mutex<Vec<Arc<NodeThreads>>>,
     clocks: Mutex<Vec<Arc<dyn HasClock>>>,
     names: Arc<Mutex<Vec<&'static str>>>,
@@ -78,8 +78,8 @@ impl Setup {
         self
     }
 
-    /// Lets each reply from node 2 arrive at any later point, and searches all of those cases. This
-    /// needs no extra thread.
+    /// Searches every point at which a reply from the simulated follower (node 2) could arrive,
+    /// however late. This needs no extra thread.
     ///
     /// By default, late replies get only a limited search, which assumes that a reply arrives
     /// before any timeout of 300 ms or more expires.
@@ -340,8 +340,8 @@ impl Scenario {
         }
     }
 
-    /// Makes `node` step down, by delivering a RequestVote for the next term from node 3. The
-    /// outcome of its uncommitted proposals is then unknown.
+    /// Makes `node` step down, by delivering a RequestVote for the next term from a simulated peer
+    /// (node 3). The outcome of any uncommitted proposal is then unknown.
     pub fn depose(&self, outside: &mut Outside, node: &Node) {
         let message = self.world.assume_sent(request(3, 1, 2));
         node.internals().receive(outside, message);
@@ -400,9 +400,11 @@ impl Inner {
     }
 }
 
-/// Moves `event` to the diagram column of the thread that caused it. A node records all API calls
-/// under the generic thread name `CALLER`. This function substitutes the current thread's real
-/// name, or `other` if it is neither one of the user's threads (`names`) nor one of the node's.
+/// Moves `event` to the diagram column of the thread that caused it.
+///
+/// A node records all API calls under the generic thread name `CALLER`. If the current thread is
+/// listed in `names` or belongs to the node, its real name replaces `CALLER`. Any other thread gets
+/// the name `other`.
 fn in_its_lane(
     mut event: Event,
     other: &'static str,

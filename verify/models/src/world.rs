@@ -354,8 +354,8 @@ impl World {
         message(voter, candidate, term, Body::VoteReply { answer })
     }
 
-    /// Returns `message` unchanged. If the model does not run its sender, first tells the
-    /// specification to take the message's claims as true.
+    /// Returns `message` unchanged. If the sender is a node that the model does not run, also tells
+    /// the Raft specification to assume that the message was sent legitimately.
     pub fn assume_sent(&self, message: Message) -> Message {
         if self.run.engine(message.from).is_none() {
             self.facts().invariants.cluster.assume(&message);
@@ -392,8 +392,9 @@ impl World {
         let id = NodeId(spec.id);
         let mut facts = self.facts();
         let disk = facts.disks[&id].clone();
-        // Reset the checks' record of the node's in-memory state, which a crash may lose. The node
-        // need only keep what it promised in messages, and that was on disk before it sent them.
+        // Tell the invariant checks to forget the node's in-memory state, which may be lost in a
+        // crash. Only the promises in the node's messages must survive, and the node persisted each
+        // promise before sending it.
         facts.roles.remove(&id);
         facts.invariants.restart(id);
         // Increment the boot count, so that the fake disk and network keep rejecting the old
@@ -409,8 +410,8 @@ impl World {
         self.facts().invariants.cluster.leader_of(Term(term))
     }
 
-    /// Tells the specification that `leader`, a node that the model does not run, won `term` with
-    /// its own vote and the vote of `voter`.
+    /// Tells the specification that `leader` won the election of `term`, with votes from itself and
+    /// `voter`. Use this for a leader that the model does not run.
     pub fn elected(&self, leader: u64, term: u64, voter: u64) {
         let mut facts = self.facts();
         for id in [leader, voter] {

@@ -1,5 +1,5 @@
-//! Runs a whole cluster on one thread, by calling the loop iterations (*turns*) of all node threads
-//! one after the other.
+//! Runs a whole cluster on one thread. Instead of spawning each node's background threads, it runs
+//! their loops itself, one iteration (*turn*) at a time.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -21,8 +21,8 @@ const MAX_TURNS: usize = 500;
 pub(crate) struct Loops {
     ballot: Option<Ballot>,
     open: OpenSnapshots,
-    /// The node threads that `Cluster` must skip, because one of the model's threads will run their
-    /// next loop iteration.
+    /// The names of this node's background threads that `Cluster` must not run. The model will run
+    /// the next loop iteration of each of those threads itself.
     reserved: Vec<&'static str>,
 }
 
@@ -166,9 +166,9 @@ pub(crate) struct Cluster {
     pub(crate) withheld: Option<(NodeId, Vec<Message>)>,
     /// If set, messages to and from this node are delivered before all others.
     pub(crate) nearest: Option<NodeId>,
-    /// Whether other threads of the model are blocked, for example in calls to a node. If so, the
-    /// cluster yields after each step, so that any thread that the step woke can run. While loom is
-    /// exploring interleavings, `before_sleepers` must be set as well.
+    /// Whether other threads of the model are blocked, for example in calls to a node. Any step of
+    /// the cluster might wake such a thread, so the cluster then yields after each step. While loom
+    /// is exploring interleavings, `before_sleepers` must be set as well.
     pub(crate) has_sleepers: bool,
     /// A hook that runs just before the cluster yields to woken threads. A model can use it to race
     /// those threads against the step that woke them.
@@ -177,8 +177,8 @@ pub(crate) struct Cluster {
     pub(crate) founders: u64,
     due: Vec<Due>,
     in_transit: Vec<Message>,
-    /// The failure detector probes that found their target stopped, each with the ID of the probing
-    /// node. That node has not been told the result yet.
+    /// Undelivered failure detector results, as (ID of the probing node, probe). Each of these
+    /// probes found that its target had stopped.
     reports: Vec<(u64, ProcessCheck)>,
 }
 
@@ -228,7 +228,8 @@ impl Cluster {
         drop(self.member(leader).node.change_members_async(&change));
     }
 
-    /// Has node 1 add a new learner. Their link is cut meanwhile, so the learner's log stays empty.
+    /// Asks the leader, which must be node 1, to add a new learner. The link between the two is cut
+    /// during the change, so the learner's log stays empty.
     pub(crate) fn add_learner(&mut self) {
         self.world.cut(1, self.members.len() as u64 + 1);
         self.join(1);
@@ -269,7 +270,7 @@ impl Cluster {
         }
     }
 
-    /// Advances every clock that is behind the clock of node `of` to that node's time.
+    /// Advances all clocks to the current time of node `of`. Clocks that are ahead stay unchanged.
     pub(crate) fn follow_clock(&self, of: u64) {
         let now = self.member(of).now();
         let late = self.members.iter().filter(|member| member.now() < now);
@@ -288,8 +289,9 @@ impl Cluster {
     }
 
     /// Collects the pending work, outgoing messages and failure detector probes of `members[at]`.
-    /// Loom cannot see these accesses. Call this right after one of the node's critical sections,
-    /// so that the node's lock orders them relative to the model's other threads.
+    ///
+    /// Call this right after one of the node's critical sections. Loom cannot see the data that is
+    /// accessed here, so only the node's lock orders this call relative to other threads.
     fn collect(&mut self, at: usize) {
         let Member { id, host, .. } = &self.members[at];
         self.due[at] = host.due();
@@ -352,9 +354,9 @@ impl Cluster {
         !has_work && self.in_transit.is_empty() && self.reports.is_empty()
     }
 
-    /// Makes node 3 miss some commands that the leader then drops from memory. The leader must
-    /// catch node 3 up from its on-disk log or, if `snapshot` is true, from a snapshot of several
-    /// chunks.
+    /// Turns node 3 into a lagging follower: it misses some commands, which the leader (node 1)
+    /// then drops from memory. The leader will have to read them from its on-disk log or, if
+    /// `snapshot` is true, send a snapshot of several chunks.
     pub(crate) fn leave_behind(&mut self, snapshot: bool) {
         const LONG: &str = match str::from_utf8(&[b'x'; 3000]) {
             Ok(text) => text,
@@ -489,7 +491,8 @@ impl Cluster {
         }
     }
 
-    /// Proposes `command` on node 1, with a callback that checks the result. A refusal is ignored.
+    /// Proposes `command` on the initial leader (node 1), with a callback that checks the result. A
+    /// refusal is ignored.
     pub(crate) fn propose(&self, command: &'static str) {
         let outside = &mut Outside::claim("proposer");
         let _refused = self

@@ -1,8 +1,9 @@
 //! Caches a model's starting state, so that later executions can copy it instead of rebuilding it.
 //!
-//! Loom replays the steps of the previous execution, so all executions of one search must do the
-//! same set-up. The first search that needs a state therefore builds it in every execution. Only
-//! the searches for later combinations of choices start from a copy.
+//! A model is searched once for each combination of `choose` results. Within one search, every
+//! execution must do the same set-up, because loom replays the previous execution's steps. The
+//! first search that needs a state therefore builds it in every execution, and only later searches
+//! use the cache.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,8 +30,8 @@ thread_local! {
 /// The cached state of an idle cluster: no node has work, no caller is waiting, and no message is
 /// in transit.
 struct Image {
-    /// The number of the combination of `choose` results whose search built this state. Only the
-    /// searches of later combinations may copy it.
+    /// The index of the search that built this state. (A model is searched once for each
+    /// combination of `choose` results.) Only later searches may copy the state.
     combination: u64,
     facts: Facts,
     nodes: Vec<Raft>,

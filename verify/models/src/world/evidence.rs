@@ -25,9 +25,10 @@ pub(super) struct Claims {
 }
 
 impl World {
-    /// Called in each critical section of a node. If the node now considers more data durable,
-    /// makes loom reorder this step with the node's disk writes. If it has become leader or
-    /// committed, makes loom reorder this step with the other nodes' state changes.
+    /// Called in each critical section of a node, to tell loom which steps race with that section.
+    /// If the node now considers more data durable, the section races with the node's disk writes.
+    /// If the node has become leader or advanced its commit index, the section races with state
+    /// changes on the other nodes.
     pub(super) fn order_claims(&self, facts: &mut Facts, raft: &Raft) {
         let (node, hard_state) = (raft.id(), raft.hard_state());
         let durable = raft.is_hard_state_durable().then_some(hard_state);
@@ -51,9 +52,11 @@ impl World {
         }
     }
 
-    /// Called before each disk write, so that loom reorders the write with critical sections that
-    /// rely on it. Also lets loom switch threads just before the write, unless the caller has
-    /// already allowed that by taking a lock (`has_begun_step`).
+    /// Called before each disk write, so that loom tries the write both before and after any
+    /// critical section that assumes the data is durable.
+    ///
+    /// Also lets loom switch threads here, unless `has_begun_step` is true. That flag means that
+    /// the caller has just taken a lock, where loom could already switch.
     pub(super) fn order_write(&self, node: NodeId, has_begun_step: bool) {
         let disk = self.run.conflict(("disk", node));
         if has_begun_step {

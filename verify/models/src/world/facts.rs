@@ -26,15 +26,15 @@ pub(super) struct Facts {
     pub(super) claims: BTreeMap<NodeId, Claims>,
     /// The content of each disk.
     pub(super) disks: BTreeMap<NodeId, Stored>,
-    /// For each node, the index from which its disk retains log entries that its snapshot already
-    /// covers (`Batch::keep_from`).
+    /// For each node, the first log index that its disk must retain even if a snapshot covers that
+    /// entry (`Batch::keep_from`).
     pub(super) kept: BTreeMap<NodeId, Option<u64>>,
     /// The fake disks of the state machines that persist their own state.
     pub(super) states: BTreeMap<NodeId, StateDisk>,
     /// Whether the nodes that a `Host` starts use lease reads.
     pub(super) leases: bool,
-    /// Whether the nodes that a `Host` starts use the failure detector. `questions` holds its
-    /// unanswered probes, each with the probing node.
+    /// Whether the failure detector is enabled on nodes that a `Host` starts. `questions` holds the
+    /// detector's unanswered probes, as (probing node, probe).
     pub(super) checks_processes: bool,
     pub(super) questions: Vec<(NodeId, ProcessCheck)>,
     /// Crashed machines, which send and write nothing.
@@ -67,8 +67,8 @@ pub(super) struct Facts {
     pub(super) acked: BTreeMap<(Term, NodeId), u64>,
     /// Commands whose proposers have no result yet.
     pub(super) undecided: BTreeMap<Bytes, usize>,
-    /// The commit index of a leader that the model only pretends to exist. Reads must not miss the
-    /// entries up to this index.
+    /// The commit index of another leader, which the model assumes but does not run. Reads must see
+    /// all entries up to this index.
     pub(super) fresh: u64,
     /// The number of times that each node has applied each command.
     pub(super) ran: BTreeMap<(NodeId, Bytes), u64>,
@@ -197,8 +197,9 @@ impl Facts {
         }
         let left_for = self.left_for(to);
         let body = match request.body {
-            // Do not echo the heartbeat round in this rejection. The reply carries a later term, in
-            // which the same round number would confirm an unrelated request.
+            // Do not echo the request's heartbeat round number. This rejection carries a later
+            // term, so the number could be mistaken for an ack of an unrelated heartbeat in that
+            // term.
             Body::AppendEntries { .. } if left_for > term => Body::AppendReply {
                 beat: HeartbeatRound::default(),
                 answer: AppendResult::Stale,

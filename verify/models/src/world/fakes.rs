@@ -166,9 +166,9 @@ impl World {
     }
 }
 
-/// A lock that a node's disk writes, sends and crash all take, so that a crash stops the disk and
-/// the network at once. It also lets loom schedule the crash between a write and a send. Models
-/// without crashes have no such lock (`None`).
+/// A lock that is held while a node writes to disk, sends a message or crashes. It makes a crash
+/// stop the disk and the network at the same moment, and lets loom schedule the crash between a
+/// write and a send. `None` in models without crashes.
 #[derive(Clone)]
 pub struct Machine(pub(crate) Option<Arc<checker::Mutex<()>>>);
 
@@ -197,8 +197,9 @@ impl Transport for ModelWire {
     }
 
     fn send(&self, outside: &Outside, messages: &[Message]) {
-        // Sending while holding the lock is a bug. Assert this only if messages are dropped. If
-        // they are delivered, the bug causes a deadlock, whose diagram is more informative.
+        // Sending while holding the lock is a bug. The assertion is needed only if this fake
+        // network delivers nothing (`Wire::Nowhere`). Otherwise the bug shows up as a deadlock,
+        // which gives a more informative diagram.
         if self.kind == Wire::Nowhere {
             places::assert_unlocked("sends");
         }

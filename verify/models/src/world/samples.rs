@@ -32,13 +32,13 @@ pub fn request(from: u64, to: u64, term: u64) -> Message {
     message(from, to, term, Body::RequestVote { last, handed_over })
 }
 
-/// A vote request to node 1 from a candidate whose log ends at `last`.
+/// A vote request to the node under test (node 1), from a candidate whose log ends at `last`.
 pub(crate) fn request_with_log(from: u64, term: u64, last: Position) -> Message {
     let handed_over = false;
     message(from, 1, term, Body::RequestVote { last, handed_over })
 }
 
-/// A reply in which node `from` refuses to vote for node 1.
+/// A reply in which node `from` refuses to vote for the node under test (node 1).
 pub(crate) fn refusal(from: u64, term: u64, why: Refusal) -> Message {
     let answer = VoteResult::Refused(why);
     message(from, 1, term, Body::VoteReply { answer })

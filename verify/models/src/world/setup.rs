@@ -33,8 +33,8 @@ impl World {
         node
     }
 
-    /// Creates node 1 of three as leader of term 1, with its no-op entry written, committed and
-    /// applied.
+    /// Creates the leader of a three-node cluster, with node ID 1 and in term 1. Its no-op entry is
+    /// already written, committed and applied.
     pub(crate) fn settled_leader(&self) -> Arc<NodeThreads> {
         let node = self.leader(NodeSpec::new(1, 3), 1);
         let outside = &mut Outside::claim("disk");

@@ -68,7 +68,8 @@ pub(crate) struct Host {
     snapshots: Arc<checker::Mutex<()>>,
 }
 
-/// Decides whether a call fails. It receives the name of the call and one way in which it can fail.
+/// A callback that receives the name of an operation and a possible failure, and returns true to
+/// inject that failure.
 type Injector = Box<dyn FnMut(&'static str, Failure) -> bool + Send>;
 
 #[derive(Default)]
@@ -78,7 +79,8 @@ struct Record {
     /// A failure to inject, and the number of eligible calls that will still succeed first.
     planned: Option<(Failure, u32)>,
     has_failed: bool,
-    /// True while `Node::start` loads the storage. There is no disk thread yet to do its writes.
+    /// True while `Node::start` loads the storage. The disk thread does not exist yet, so the
+    /// starting thread may write to the storage itself.
     is_loading: bool,
     injector: Option<Injector>,
     members: Option<Members>,
@@ -89,15 +91,15 @@ struct Record {
     /// How many more disk reads should block, and the one thread whose reads are exempt.
     stalls: Option<(u32, ThreadId)>,
     stalled: Vec<Thread>,
-    /// The pending requests from `next_section`. Each slot is filled when its thread next acquires
-    /// the node's lock.
+    /// The slots that `next_section` has handed out, each with the requesting thread. When that
+    /// thread next acquires the node's lock, the current state is stored in its slot.
     marks: Vec<(ThreadId, Arc<OnceLock<Moment>>)>,
     /// The storage methods that a node may call only once, and has already called.
     once: Vec<&'static str>,
     has_failed_write: bool,
-    /// The snapshots being written, each with the writing thread. An item stays until that thread's
-    /// next critical section. Loom does not switch threads inside the write itself, so overlapping
-    /// writes would otherwise never be detected.
+    /// The snapshot writes in progress, as (writing thread, snapshot position). A write counts as
+    /// in progress until its thread's next critical section. Otherwise two writes could never be
+    /// seen to overlap, because loom does not switch threads during a write.
     writing: Vec<(ThreadId, Position)>,
 }
 
@@ -118,7 +120,8 @@ pub(crate) struct Moment {
 /// work is scheduled.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Due {
-    /// The time for the election thread while it is counting votes. It then replaces `threads[0]`.
+    /// When the election thread next has work if it is counting votes. During a campaign, this time
+    /// is used instead of `threads[0]`.
     pub(crate) counting: Option<Time>,
     /// One time for each thread, in the order of [`THREADS`].
     pub(crate) threads: [Option<Time>; 6],
@@ -245,8 +248,9 @@ impl Host {
         threads
     }
 
-    /// Builds a node from a copy of `raft`, which must have no pending work. Its state machine is
-    /// rebuilt by applying `entries`, which `raft` already counts as applied, in one batch.
+    /// Builds a node from a copy of `raft`, which must have no pending work. `entries` are the
+    /// entries that `raft` has already applied. They are replayed in one batch to rebuild the state
+    /// machine.
     ///
     /// `NodeState` hands out its state machine only together with an apply job. So `with_job`, a
     /// dummy `Raft` that has such a job, is swapped in while the entries are applied.
@@ -365,8 +369,8 @@ impl Host {
         hung.iter().for_each(Thread::unpark);
     }
 
-    /// Makes the next `reads` log or snapshot reads block before they access the file. Reads by the
-    /// current thread are exempt.
+    /// Makes log and snapshot reads block before they access the file. `reads` is how many of them
+    /// to block. Reads by the current thread are exempt.
     pub(crate) fn stall_reads(&self, reads: u32) {
         self.record().stalls = Some((reads, thread::current().id()));
     }
@@ -520,9 +524,9 @@ impl Host {
 }
 
 impl World {
-    /// Gives node `id` a state machine that persists its own state, from the node's next start on.
-    /// Returns that state machine's fake disk. The handle becomes stale if the cluster is then
-    /// [copied from the cache](super::Cluster::prepared), because the copy gets a new disk.
+    /// Makes node `id` use an on-disk state machine from its next start, and returns a handle to
+    /// that state machine's fake disk. The handle becomes stale if the cluster is then [copied from
+    /// the cache](super::Cluster::prepared), because the copy gets a new disk.
     pub(crate) fn state_on_disk(&self, id: u64) -> StateDisk {
         self.facts().states.entry(NodeId(id)).or_default().clone()
     }
