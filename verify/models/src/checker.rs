@@ -11,7 +11,8 @@ use crate::harness::mode;
 use crate::harness::repetition::{self, Action};
 use crate::lock_order;
 
-/// A loom mutex that a fake, such as a simulated disk, locks so that loom reorders its accesses.
+/// A loom mutex for fakes such as the simulated disk. A fake locks it on each access, so that loom
+/// tries concurrent accesses in every order.
 ///
 /// Its acquisitions are recorded by the `lock_order` module. Unlike a node's lock, it does not
 /// count towards coverage, and the harness ignores it when checking which lock a thread takes
@@ -61,9 +62,9 @@ pub fn spawn(name: &'static str, body: impl FnOnce() + Send + 'static) {
 /// thread at the next context switch. This function always clears the mark.
 pub fn yield_now() {
     thread::yield_now();
-    // Clear loom's "yielded" mark with an unpark. If the mark is already gone, that unpark leaves a
-    // park token instead. The second unpark ensures that there is a token in both cases, so that
-    // `park` can consume it without a context switch.
+    // Unparking this thread clears loom's "yielded" mark. If the mark was not set, the unpark
+    // leaves a park token instead, which must be removed. So unpark twice, which always leaves a
+    // token, and then park, which consumes the token without a context switch.
     let current = thread::current();
     current.unpark();
     current.unpark();

@@ -64,7 +64,7 @@ fn watchdog(model: &'static Model) -> Sender<()> {
     /// After this time, the watchdog tells the user how far the search has come.
     const LONG: Duration = Duration::from_secs(10);
     /// A shorter hang timeout for the optional searches, which delay replies or add context
-    /// switches. A hang there does not fail the check. It only abandons that search.
+    /// switches. If such a search hangs, it is abandoned, and the check can still pass.
     const FURTHER_STALL: Duration = Duration::from_secs(5);
     let (running, ended) = bounded(0);
     let watch = move || {
@@ -101,8 +101,9 @@ fn watchdog(model: &'static Model) -> Sender<()> {
 
 /// Whether the running search is an optional one, which delays replies or adds context switches.
 ///
-/// Such a search can hang on a check that passes the main search: it may suspend one thread while
-/// another waits for that thread in a way that loom cannot see, such as on a `std` channel.
+/// Such a search can hang even if the main search passes. For example, it may suspend the sender of
+/// a `std` channel and run the receiver. Loom cannot see that the receiver blocks, so it never
+/// resumes the sender.
 fn is_further_search() -> bool {
     stages::has_late_replies() || finer::is_selected()
 }

@@ -1,9 +1,9 @@
 //! Records the order in which threads acquire locks in each execution, so that searches can be
 //! compared.
 //!
-//! Recording continues until the model's final assertions begin, even if loom stops trying other
-//! interleavings earlier. At that earlier point, a woken thread may have reacquired its lock in one
-//! execution but not yet in an equivalent execution, so their records would wrongly differ.
+//! Recording continues until the model's final assertions begin, even if loom stops exploring
+//! interleavings earlier. Ending the record early could make two equivalent executions look
+//! different: a woken thread may already have reacquired its lock in only one of them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,16 +17,16 @@ use crate::harness::repetition::{self, Action};
 /// Identifies a lock acquisition, as (thread number, count of that thread's earlier acquisitions).
 type Acquisition = (u8, u32);
 
-/// The order in which one execution acquired its locks. For each thread and each of its
-/// acquisitions, this stores the preceding acquisition of the same mutex.
+/// The order in which one execution acquired its locks. Element `[t][n]` describes the `n`th lock
+/// acquisition by thread `t`, and identifies the previous acquisition of the same mutex, if any.
 ///
 /// Two executions have equal `Order`s if and only if each mutex saw the same sequence of critical
 /// sections in both. The interleaving of critical sections on different mutexes is ignored.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Order([Vec<Option<Acquisition>>; loom::MAX_THREADS]);
 
-/// The distinct lock orders that a search found. Each maps to an example for error messages: the
-/// names of the threads, in the order in which they acquired locks in one execution.
+/// The distinct lock orders that a search found. Each maps to a description for error messages,
+/// which lists the thread name of every lock acquisition in one example execution.
 pub(crate) type Orders = BTreeMap<Order, String>;
 
 /// The phase of an execution: the model's set-up, its racing threads, or its final assertions.

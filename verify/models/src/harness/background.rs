@@ -40,8 +40,8 @@ const MAX_TIMERS: usize = 20;
 /// The critical sections that belong to the node's own work, even when a user's thread runs them.
 const OWN_WORK: [&str; 3] = ["handle a message", "finish a write", "finish applying"];
 
-/// The critical sections of `Node` calls that notice an entry only once it has been applied. Their
-/// callers cannot observe the earlier moment at which the entry is committed.
+/// The critical sections of `Node` calls that do not reveal when an entry is committed. A thread
+/// that makes only these calls learns of the commit later, when the entry is applied.
 const BLIND_CALLS: [&str; 3] = ["propose", "watch for a change", "stop"];
 
 // Caveats that are printed with the verdict, to say what a search left out.
@@ -102,14 +102,14 @@ struct State {
     /// Delayed replies that are waiting to be delivered to the node, oldest first.
     replies: VecDeque<Message>,
     has_late_reply: bool,
-    /// The threads that made a call such as `propose` and have not yet waited for its result,
-    /// although the simulated follower already replied during the call.
+    /// The threads that have not yet waited for the result of a call such as `propose`. A thread is
+    /// listed only if the simulated follower replied before that call returned.
     unawaited: Vec<ThreadId>,
     /// The threads whose latest action was to wait for a call's result on a oneshot channel.
     in_cells: Vec<ThreadId>,
-    /// Counts the waits without a timeout that have begun. [`sync::sleepers_woken`] counts those
-    /// that have ended. Both counters start equal, so their difference is the number of sleeping
-    /// threads.
+    /// Incremented whenever a thread begins a wait without a timeout. Subtracting
+    /// [`sync::sleepers_woken`] gives the number of threads that are still in such a wait, because
+    /// the two counters start at the same value.
     sleeps: u64,
     /// The thread that is currently running the user's state machine.
     in_state_machine: Option<Thread>,
@@ -264,10 +264,11 @@ impl Background {
             self.wake(&mut state);
             return true;
         }
-        // The reply will arrive before the user's call (such as `propose`) returns. Record this, so
-        // that a later search can try delaying the reply. There is no need if the request carries
-        // entries and a disk thread runs: the commit also waits for the disk write, so loom already
-        // tries committing after the call has returned.
+        // This reply will arrive before the user's call (such as `propose`) returns. Record that
+        // fact, so that a later search can delay the reply until after the call.
+        //
+        // Skip requests with entries if the node has a disk thread. Committing those entries also
+        // needs that thread's write, so loom already tries a commit after the call has returned.
         let has_entries =
             matches!(&request.body, Body::AppendEntries { entries, .. } if !entries.is_empty());
         if self.is_caller(run) && !(has_entries && self.parts.has_disk_thread) {
@@ -353,10 +354,11 @@ impl Background {
 
     /// Called just before the node stops because its last `Node` handle was dropped.
     ///
-    /// A user's thread often drops the last handle unintentionally, by exiting. Without a disk or
-    /// apply thread, its commands are normally applied by then, but a search that delays replies
-    /// would leave them pending and could fail the check. In such a search, this function therefore
-    /// waits until the delayed replies have been delivered.
+    /// A user's thread often drops the last handle unintentionally, by exiting. That is normally
+    /// harmless if the node has no disk or apply thread, because `propose` then applies each
+    /// command before returning. But when the search delays replies, the node would stop with
+    /// commands still pending, which could fail the check. So this function first waits for the
+    /// delayed replies.
     fn before_drop(&self, run: &Run) {
         if stages::has_late_replies() && self.parts.caller_applies() {
             let view = locked(&self.state).view;
@@ -372,9 +374,9 @@ impl Background {
         // assertions, but is no longer counted in `unfinished`.
         let threads = run.unfinished.load(Relaxed).max(1) as u64;
         let all_sleep = state.sleeps - sync::sleepers_woken() >= threads;
-        // If the user's check advances the clock itself (it is *scripted*), the harness normally
-        // fires no timers. The exception is a search that delays replies, because a delay can cause
-        // a wait that the check's own clock steps do not end.
+        // The harness normally fires no timers in a *scripted* check, which advances the clock
+        // itself. A search that delays replies is an exception: a delay can leave a thread waiting
+        // for a deadline to which the check never advances the clock.
         let is_allowed = !mode::is_scripted() || stages::has_late_replies();
         all_sleep && is_allowed && self.can_timers_help(state)
     }

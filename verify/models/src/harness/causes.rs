@@ -16,9 +16,9 @@ pub(crate) fn is_unseen_wait(message: &str) -> bool {
     message.starts_with(NO_PROGRESS) || message.contains("maximum number of branches")
 }
 
-/// Whether the failure appears to be an unwrapped `Timeout` error from a `std` channel, rather than
-/// a simulated timeout. Loom cannot switch threads during a wait on such a channel. If the sender
-/// has not sent yet, it never gets to run, so the wait times out even in correct code.
+/// Whether the check seems to have panicked because a `std` channel timed out in real time, as
+/// opposed to simulated time. This can happen even in correct code: loom cannot switch threads
+/// while the receiver waits on such a channel, so the sender has no chance to run.
 pub(crate) fn is_unseen_timeout(message: &str) -> bool {
     let node = current_run().and_then(|run| Some(run.background.get()?.circumstances()));
     let has_run_timers = node.as_ref().is_some_and(|node| node.has_run_timers);

@@ -1,9 +1,9 @@
-//! Makes loom explore both orders of steps that share data which loom cannot see.
+//! Makes loom try both orders of two steps that access the same data without loom's knowledge.
 //!
 //! Loom treats critical sections of different locks as independent, and runs them in one order
-//! only. The threads cannot tell the difference, but an invariant that reads the data of several
-//! locks could fail only in the other order. If two steps touch the same dummy mutex, a
-//! [`Conflict`], loom tries both orders.
+//! only. The order makes no difference to the threads, but an invariant that spans several locks
+//! might fail only in the order that loom skips. To force both orders, each of the two steps
+//! briefly locks the same dummy mutex, a [`Conflict`].
 
 use std::cell::RefCell;
 
@@ -19,8 +19,8 @@ impl Default for Conflict {
 }
 
 impl Conflict {
-    /// Tells loom that the current thread accesses the shared data that this mutex represents,
-    /// without allowing a context switch.
+    /// Reports an access to the shared data by locking and unlocking the dummy mutex. Loom cannot
+    /// switch threads during this call.
     ///
     /// The access is reported even if loom has stopped exploring the rest of this execution. It may
     /// conflict with an earlier access by another thread, and loom must then try the opposite order
@@ -29,8 +29,8 @@ impl Conflict {
         sync::without_switch(|| drop(self.0.lock()));
     }
 
-    /// Allows a context switch, and tells loom that this thread's next step accesses the shared
-    /// data that this mutex represents.
+    /// Lets loom switch threads, and then locks and unlocks the dummy mutex to report that this
+    /// thread's next step accesses the shared data.
     pub(crate) fn begin_step(&self) {
         if sync::is_exploring() {
             drop(self.0.lock());

@@ -20,7 +20,7 @@ use crate::checker;
 /// counter.
 const MAX_BRANCHES: usize = 60_000;
 
-/// How often the first execution of a user's check is repeated before the search, to detect
+/// How many times the first execution of a user's check is repeated before the search, to detect
 /// non-determinism that a small search could miss. If a check picks one of two behaviours at
 /// random, all 16 runs agree with a probability of only about 1 in 30,000.
 const REHEARSALS: usize = 16;
@@ -32,8 +32,8 @@ pub struct Found {
     pub executions: u64,
     /// Whether every search was completed, as reported by loom itself.
     pub exhausted: bool,
-    /// How often each declared goal was reached. If the model declares none, lists all goals
-    /// reached.
+    /// How many times each declared goal (reachability assertion) was reached. If the model
+    /// declares no goals, this holds the counts of all reached goals.
     pub goals: BTreeMap<String, u64>,
 }
 
@@ -242,9 +242,10 @@ pub fn exhaust(
     builder.location = false;
     builder.log = false;
     if STATIC_MAX_LEVEL < LevelFilter::INFO {
-        // A `tracing` feature in the user's crate, such as `release_max_level_warn`, has compiled
-        // out loom's completion event, so count the iterations here. With the limits above
-        // disabled, `check` returns only after a complete search.
+        // Loom's "Completed in N iterations" log event has been compiled out, because the user's
+        // crate enables a `tracing` feature such as `release_max_level_warn`. Count the iterations
+        // here instead. That is safe because no time or permutation limit is set, so
+        // `builder.check` returns only after a complete search.
         let iterations = Arc::new(AtomicU64::new(0));
         let counter = iterations.clone();
         builder.check(move || {

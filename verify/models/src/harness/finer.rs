@@ -24,8 +24,8 @@ use super::{Combinations, Found, Run, locked};
 use crate::history::Event;
 use crate::scenario::CALLER;
 
-/// The execution budget for trying extra context switches is the number of executions in the
-/// check's earlier searches, divided by this value.
+/// The search with extra context switches has a budget of `n / OTHERS_PER_BUDGET` executions, where
+/// `n` is the number of executions in the check's earlier searches.
 const OTHERS_PER_BUDGET: u64 = 5;
 /// The minimum execution budget for trying extra context switches. That many executions take about
 /// 0.1 s. The known bugs that need these switches show up within 60 executions.
@@ -47,8 +47,8 @@ thread_local! {
     static HAS_LATE_WAKE_UPS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// If `budget` is set, makes this process run only the search that also switches threads after
-/// unlocks and before `KvStore` reads. `budget` limits the executions of each pass of that search.
+/// If `budget` is set, makes this process run only the *finer search*, which adds context switches
+/// after unlocks and before `KvStore` reads. `budget` is the number of executions allowed per pass.
 pub fn select_finer_search(budget: Option<u64>) {
     BUDGET.store(budget.unwrap_or(0), Relaxed);
 }
@@ -95,8 +95,9 @@ pub(super) fn search(mut all: Combinations) -> Found {
     }
 }
 
-/// Runs `start_threads`. If this search switches threads before `KvStore` reads, a thread that
-/// begins with such a read is blocked until `start_threads` returns, so that it gets no head start.
+/// Runs `start_threads`. In a search that adds context switches before `KvStore` reads, also blocks
+/// those reads until `start_threads` returns. Otherwise a thread that begins with a read would run
+/// ahead of the others.
 pub(super) fn hold_reads(run: &Run, start_threads: impl FnOnce()) {
     if is_selected() {
         run.conflict(START).hold(start_threads);

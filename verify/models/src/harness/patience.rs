@@ -26,9 +26,9 @@ thread_local! {
     static IS_PATIENT: Cell<bool> = const { Cell::new(false) };
     /// Whether a long timeout or pause ended in this execution while a reply was still in flight.
     static IS_OVERDUE: Cell<bool> = const { Cell::new(false) };
-    /// The calls that timed out even in a search without delayed replies, as (thread number,
-    /// timeout). The user's check passed that search, so it evidently handles these timeouts. The
-    /// harness therefore never postpones them to wait for a delayed reply.
+    /// The calls that timed out even when no reply was delayed, as (thread number, timeout). The
+    /// user's check still passed, so it evidently handles these timeouts. The harness therefore
+    /// lets them expire even while a delayed reply is in flight.
     static HANDLED: RefCell<BTreeSet<(u8, Duration)>> = const { RefCell::new(BTreeSet::new()) };
 }
 

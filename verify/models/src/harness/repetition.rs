@@ -104,8 +104,9 @@ pub(super) fn begin_execution() {
 /// # Panics
 /// If the thread did something else at this point of the previous execution.
 pub(crate) fn record(action: Action) {
-    // In Biglock's own models, record nothing while loom is not exploring, because their set-up is
-    // long. A non-deterministic set-up is still detected when it makes the threads act differently.
+    // Biglock's own models have a long set-up, so record their actions only while loom is exploring
+    // interleavings. Non-determinism in the set-up is still detected if it changes what the threads
+    // do later.
     if !sync::is_exploring() && !mode::is_users() {
         return;
     }

@@ -49,12 +49,14 @@ thread_local! {
     static IS_PROBE: Cell<bool> = const { Cell::new(false) };
     /// Whether a wait has timed out in the current search.
     pub(super) static HAS_TIMEOUTS: Cell<bool> = const { Cell::new(false) };
-    /// Whether, in any search so far, a simulated follower replied while a user's thread was still
-    /// inside the call (such as `propose`) that sent the request.
+    /// True once a simulated follower has replied before the user's call (such as `propose`)
+    /// returned. The flag stays set across searches.
     pub(super) static HAS_REPLIES: Cell<bool> = const { Cell::new(false) };
-    /// Whether a user's thread did other work between a call such as `propose` and the wait for its
-    /// result, or waited with a timeout. If not, delaying the followers' replies adds no
-    /// interleavings: the caller would just sleep while another thread handled the same replies.
+    /// True once a user's thread has called a method such as `propose` and then either done other
+    /// work before waiting for the result, or waited with a timeout.
+    ///
+    /// Only then can a delayed reply from a follower lead to new interleavings. Any other caller
+    /// would simply sleep until the reply arrived.
     pub(super) static RUNS_AHEAD: Cell<bool> = const { Cell::new(false) };
     /// Whether the user's check could observe the moment at which an entry is committed. If not, a
     /// follower's delayed reply looks the same as a slow apply thread, and the search without
@@ -67,10 +69,11 @@ pub fn select_plain_search(is_plain: bool) {
     IS_PLAIN.set(is_plain);
 }
 
-/// Sets whether this run is a *probe*, whose only purpose is to find out whether a user's check
-/// advances a clock itself. The parent process starts a probe after the check has failed with a
-/// timeout. A probe skips the expensive unbounded search if no clock was advanced in the searches
-/// with a preemption bound.
+/// Sets whether this run is a *probe*. After a user's check has failed with a timeout, the parent
+/// process starts a probe to learn whether the check ever advances a clock itself.
+///
+/// A probe runs the cheap, preemption-bounded searches. It continues with the expensive unbounded
+/// search only if the check has advanced a clock by then.
 pub fn select_probe(is_probe: bool) {
     IS_PROBE.set(is_probe);
 }
@@ -118,9 +121,9 @@ pub(super) fn search(combinations: Combinations) -> Found {
             }
             stages.with_each_lateness(bound, false);
             let notices_delay = RUNS_AHEAD.get() && SEES_COMMITS.get();
-            // `notices_delay` is inferred only from the callers' locks and waits, so it can miss
-            // that a check depends on the timing of replies. As a safeguard, any check with replies
-            // gets the cheapest search with delays, which allows one preemption.
+            // `notices_delay` is a heuristic based on the callers' locks and waits, so it can be
+            // false even though the timing of replies matters. As a safeguard, always try delaying
+            // the replies in the cheapest search, whose preemption bound is 1.
             if notices_delay || HAS_REPLIES.get() && bound == Some(1) {
                 stages.with_each_lateness(bound, true);
             }

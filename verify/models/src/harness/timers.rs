@@ -9,13 +9,13 @@ use loom::thread::{self, ThreadId};
 use super::{Run, finer, stages};
 use crate::checker;
 
-/// How often one thread may time out in an execution. If the thread then begins another timed wait,
-/// loom stops trying other interleavings. The message in [`LIMIT`] repeats this number.
+/// How many times one thread may time out in an execution. If the thread then begins another timed
+/// wait, loom stops trying other interleavings. The message in [`LIMIT`] repeats this number.
 const EXPLORED: usize = 3;
 const LIMIT: &str = "the search stops when a thread waits again after three timeouts";
 
-/// How often a thread yields before a timed wait when loom is following a single interleaving. The
-/// yields let the other threads run before the timeout expires.
+/// How many times a thread yields before a timed wait, so that the other threads can run before the
+/// timeout expires. Needed only while loom's exploration of interleavings is turned off.
 const PATIENCE: usize = 16;
 
 // Loom runs all model threads as coroutines on one OS thread, so they share this state.

@@ -76,9 +76,9 @@ pub(crate) fn soundly<R>(wait: Wait, search: impl Fn() -> R, discard: impl FnOnc
 /// Resets the instrumented locks and their records at the start of an execution.
 pub(crate) fn begin_execution() {
     if is_unsound() {
-        // An earlier execution broadcast without the mutex, so this search may miss interleavings
-        // and will be discarded. Loom cannot abort a search, so stop adding branches, which ends
-        // the search after a few more executions.
+        // This search will be discarded, because an earlier execution broadcast without holding the
+        // mutex, which can hide interleavings. Loom has no way to abort a search, but `skip_branch`
+        // makes it run out of interleavings after a few more executions.
         loom::skip_branch();
     }
     sync::begin_execution();

@@ -141,9 +141,9 @@ impl Teller {
         }
     }
 
-    /// Adds a row for each difference between `view` and the node's previously recorded state. The
-    /// changes are attributed to `thread`, which holds the node's lock, unless it has only just
-    /// acquired that lock.
+    /// Adds a row to the column of `thread` for each difference between `view` and the node's
+    /// previously recorded state. Adds no rows if the thread has only just acquired the node's
+    /// lock, because it cannot have changed anything yet.
     fn changes(&mut self, node: NodeId, thread: &'static str, view: View, step: Step) {
         let before = self.seen.insert(node, view);
         if matches!(step, Step::Entered | Step::Woke) {
