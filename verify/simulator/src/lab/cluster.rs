@@ -242,11 +242,12 @@ impl Cluster {
 
     // ---- the end
 
-    /// Reconnects and starts all machines, commits one more command, and checks that no caller
-    /// waits.
+    /// Reconnects and starts all machines, commits one more command, and waits for all pending
+    /// calls to return.
     ///
     /// # Panics
-    /// If one of these fails.
+    /// If the test has exceeded its time limit, a node does not apply the command, or a call does
+    /// not return.
     pub fn finish(mut self) {
         let passed = self.sim.now().since(biglock::Time::ZERO);
         assert!(passed < LIMIT, "the test took {passed:?} of virtual time");

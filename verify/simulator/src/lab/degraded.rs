@@ -11,8 +11,8 @@ use super::cluster::{BUDGET, Cluster};
 use super::load::lead;
 use crate::Sim;
 
-/// The leader in these tests. Node 2's simulated disk has files, so the node reads old entries and
-/// snapshots back from disk and can run into damage.
+/// The leader in these tests. Node 2 is chosen because nodes with an even ID read old entries and
+/// snapshots back from disk, and so can run into damaged data.
 const LEADER: NodeId = NodeId(2);
 
 const LAGS: NodeId = NodeId(1);
@@ -105,8 +105,8 @@ pub fn a_commit_needs_the_follower_that_waits(seed: u64) {
 /// The leader cannot replace its damaged snapshot, so it must transfer the leadership.
 ///
 /// A new snapshot needs a later index than the damaged one, and thus a new commit. But one of the
-/// five nodes is down and two are waiting for the snapshot, so nothing can be committed. The three
-/// healthy nodes still form a majority.
+/// five nodes is down and two are waiting for the snapshot, so this leader cannot commit. The three
+/// running followers have healthy disks, and can form a majority under a new leader.
 pub fn a_leader_that_cannot_replace_hands_over(seed: u64) {
     let (lagging, off) = ([LAGS, NodeId(5)], NodeId(4));
     let mut cluster = with_lagging(seed, 5, &lagging);
@@ -177,8 +177,9 @@ pub fn hung_disks_are_reported(seed: u64) {
         for id in cluster.ids() {
             let seen = metrics(&cluster.sim, id);
             assert_eq!(seen.disk_hung, u64::from(id == hung), "the disk of {id}");
-            // Only a hung follower is reported as stalled. A hung former leader cannot persist the
-            // new term, so it does not reply to the new leader at all.
+            // Expect a stalled follower only if the disk hung on a follower. If it hung on the
+            // leader, that node cannot persist the new term, so it never replies to its successor
+            // and is not counted as stalled.
             let sees_follower = hung == LAGS && id == LEADER;
             assert_eq!(seen.disk_stalled_followers, u64::from(sees_follower));
         }

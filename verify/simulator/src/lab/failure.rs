@@ -58,7 +58,7 @@ fn catch<T>(name: &'static str, seed: u64, run: impl FnOnce(u64) -> T) -> Result
 }
 
 impl Failure {
-    /// Prints the last events of each server, the message, and then `more`.
+    /// Prints each server's last events and the panic message, followed by the text `more`.
     pub(super) fn print(&self, more: &str) {
         let diagram = self.diagram().unwrap_or_else(|| self.line());
         // Print with a single write, so that the output does not interleave with other threads'
@@ -73,7 +73,8 @@ impl Failure {
         format!("{name} failed with seed {seed}: {message}{place}\n")
     }
 
-    /// The last events of each server and the message, if the test had servers.
+    /// Draws each server's last events, followed by the panic message. Returns `None` if the test
+    /// left no recording.
     fn diagram(&self) -> Option<String> {
         let Failure { name, seed, .. } = self;
         let message = format!("{}{}", self.message, self.place);

@@ -3,10 +3,10 @@
 //!
 //! - If one node's log or files hang, the cluster still answers writes.
 //! - A fault on all nodes does not cause constant elections. A leader whose files and state machine
-//!   hang cannot know whether other nodes are healthier, so leaders step down less and less often.
+//!   hang steps down in case another node is healthier, but backs off if that does not help.
 //! - A leader does not step down just for a hung state machine, or for hung files that are not
 //!   needed.
-//! - Writes are answered once the fault ends, even if it persists on the leader.
+//! - Writes are answered once the other nodes recover, even if the leader still has the fault.
 
 mod cells;
 
@@ -71,8 +71,8 @@ fn check(seed: u64, cells: &[(u64, Cell)]) {
     assert!(count == 0, "{count} of {all} cells are wrong:\n{list}");
 }
 
-/// A leader that has backed off from stepping down must step down promptly once a voter returns
-/// that could replace it.
+/// A faulty leader that keeps being re-elected waits longer before each step-down. It must cut this
+/// backoff short when a voter that could replace it comes back.
 ///
 /// The snapshot files of all five voters hang. Two voters need a snapshot and two are down, so the
 /// leader cannot commit, and no other node can win an election. Then the other nodes' files

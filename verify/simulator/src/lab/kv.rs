@@ -19,8 +19,8 @@ enum Condition {
     /// All servers are restarted between the rounds.
     Restarts,
     Snapshots,
-    /// All clients share the same keys, and there are seven servers. Without this condition, each
-    /// client has its own key, and there are five servers.
+    /// Uses seven servers, and makes all clients share the same keys. The default is five servers
+    /// and a separate key for each client.
     SharedKeys,
 }
 
@@ -182,7 +182,8 @@ pub fn basic(seed: u64) {
     run(seed, 1, &[]);
 }
 
-/// A thousand consecutive operations take less than a third of a heartbeat each.
+/// Runs 1,000 operations in sequence. Their mean latency must be below a third of a heartbeat
+/// interval.
 pub fn speed(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     cluster.check_one_leader();

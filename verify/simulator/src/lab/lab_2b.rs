@@ -41,8 +41,8 @@ pub fn rpc_bytes(seed: u64) {
     cluster.finish();
 }
 
-/// Followers fail one after the other. With two of three machines the cluster continues, with one
-/// it commits nothing.
+/// Two followers fail one after the other. The three-node cluster keeps committing after the first
+/// failure, but must commit nothing after the second.
 pub fn follower_failure(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     cluster.agree(3, false);
@@ -184,7 +184,7 @@ pub fn rejoin(seed: u64) {
     cluster.finish();
 }
 
-/// A leader quickly backs up over followers' logs that have 50 conflicting entries.
+/// A leader must backtrack quickly to repair a follower's log that has 50 conflicting entries.
 pub fn backup(seed: u64) {
     let mut cluster = Cluster::new(seed, 5);
     cluster.agree(5, true);
@@ -238,7 +238,8 @@ pub fn backup(seed: u64) {
     cluster.finish();
 }
 
-/// The number of messages for an election, for commands, and for an idle cluster is small.
+/// Checks that the cluster sends few messages during an election, while it replicates commands, and
+/// while it is idle.
 pub fn count(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     let leader = cluster.check_one_leader();

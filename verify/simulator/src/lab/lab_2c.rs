@@ -62,8 +62,9 @@ pub fn persist_2(seed: u64) {
     cluster.finish();
 }
 
-/// A leader and a follower crash while the third is disconnected. The leader returns first, then
-/// the third machine, and the crashed follower last.
+/// The leader and one follower commit an entry and crash, while the other follower is disconnected.
+/// The entry must survive when the leader restarts and forms a majority with the lagging follower.
+/// The crashed follower restarts last.
 pub fn persist_3(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     cluster.agree(3, true);
@@ -81,8 +82,8 @@ pub fn persist_3(seed: u64) {
     cluster.finish();
 }
 
-/// Figure 8: a thousand times, a leader accepts a command and crashes, immediately or a little
-/// later.
+/// The scenario of figure 8 in the Raft paper. In each of 1,000 rounds, the leader accepts a
+/// command and crashes shortly afterwards.
 pub fn figure_8(seed: u64) {
     let mut cluster = Cluster::new(seed, 5);
     cluster.agree(1, true);
@@ -156,8 +157,8 @@ pub fn figure_8_unreliable(seed: u64) {
     cluster.finish();
 }
 
-/// Crashes, disconnections and restarts while clients propose. Every value that a client saw
-/// committed is in the final log.
+/// Nodes crash, disconnect and restart while clients propose values. Every value that was reported
+/// to a client as committed must be in the final log.
 pub fn reliable_churn(seed: u64) {
     churn(Cluster::new(seed, 5));
 }

@@ -4,9 +4,9 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::{self, TestWriter};
 use tracing_subscriber::prelude::*;
 
-/// Prints the log if `RUST_LOG` is set, for example to `biglock=debug`. It has the events of the
-/// servers and the actions of the test, in virtual time. libtest shows it for tests that fail, and
-/// for all with `--nocapture`.
+/// Enables logging if `RUST_LOG` is set, for example to `biglock=debug`. The output lists the
+/// servers' events and the test's actions, with virtual timestamps. libtest shows the output only
+/// for failed tests, unless you pass `--nocapture`.
 ///
 /// # Panics
 /// If `RUST_LOG` is not a list of targets and levels.

@@ -33,8 +33,8 @@ pub fn every_size(seed: u64) {
     }
 }
 
-/// Votes are rarely split with timeouts from 250 to 500 ms and a network delay of half a
-/// millisecond (paper, figure 16).
+/// Split votes must be rare when election timeouts range from 250 to 500 ms and the network delay
+/// is 0.5 ms (figure 16 of the Raft paper).
 pub fn split_votes(seed: u64) {
     let mut cluster = Cluster::new(seed, 5);
     let mut slowest = Duration::ZERO;
@@ -63,8 +63,9 @@ pub fn split_votes(seed: u64) {
     cluster.finish();
 }
 
-/// An active client session must not expire when the leader changes. Expiry uses the timestamps in
-/// the log, which continue from the previous leader's, whatever the new leader's clock shows.
+/// An active client session must not expire when the leader changes, even if the new leader's clock
+/// is far ahead. Expiry uses the timestamps in the log, and a new leader continues counting from
+/// its predecessor's timestamps.
 pub fn sessions_outlive_leaders(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     for _ in 0..4 {

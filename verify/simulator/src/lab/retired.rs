@@ -13,7 +13,7 @@ macro_rules! retired {
             })+)*
         })*
 
-        /// The name of each retired test, and that of the test which runs in its place.
+        /// Maps each retired test's name to the name of the swarm test that replaces it.
         pub const RETIRED: &[(&str, &str)] = &[$($($((
             concat!(stringify!($prefix), "::", stringify!($name)),
             concat!("swarm::", stringify!($now)),

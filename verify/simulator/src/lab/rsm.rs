@@ -23,8 +23,8 @@ fn counter(cluster: &Cluster, id: NodeId) -> usize {
     cluster.sim.value(id, KEY).map_or(0, |value| value.len())
 }
 
-/// Submits at the current leader and waits. Submits again only if the command certainly did not
-/// run.
+/// Submits an increment to the current leader, and waits for the result. Retries only if the
+/// command is known not to have run.
 fn submit(cluster: &mut Cluster) {
     let command = increment();
     for _ in 0..100 {
@@ -110,8 +110,8 @@ pub fn leader_failure(seed: u64) {
     cluster.finish();
 }
 
-/// A hundred commands at a leader in the minority never succeed. All calls return within a second
-/// after the partition ends.
+/// Submits 100 commands to a leader that is cut off from the majority. None may succeed, and all
+/// calls must return within a second after the partition heals.
 pub fn leader_partition(seed: u64) {
     let mut cluster = Cluster::new(seed, 3);
     submit(&mut cluster);

@@ -115,7 +115,8 @@ pub fn any_faults(seed: u64) {
     run(seed, Focus::Nothing);
 }
 
-/// Nodes with and without leases, whose timeouts differ and change with restarts.
+/// Mixes nodes with and without leader leases. Election timeouts may differ between nodes, and may
+/// change when a node restarts.
 pub fn leases(seed: u64) {
     run(seed, Focus::Leases);
 }
@@ -172,8 +173,9 @@ pub fn a_faulty_minority(seed: u64) {
     swarm.finish();
 }
 
-/// Checks that the swarm tests satisfy every reachability assertion (*goal*), using seeds from
-/// `seed` downwards. If one of those runs fails, it is reported under its own test name and seed.
+/// Checks that the swarm tests satisfy every reachability assertion (*goal*), by running them with
+/// `seed`, `seed - 1` and so on. A failure in one of these runs is reported under that run's test
+/// name and seed.
 pub fn goals_are_reached(seed: u64) {
     use Focus::*;
     let general = [
@@ -191,7 +193,8 @@ pub fn goals_are_reached(seed: u64) {
         (goals::REAL_DISKS, ("swarm::real_disks", RealDisks)),
         (goals::DIVERGED_LOGS, ("swarm::diverged_logs", DivergedLogs)),
     ] {
-        // Some of these goals occur in only one run in twelve, so a shorter range could miss them.
+        // Allow three times as many seeds, because some of these goals are reached by only one run
+        // in twelve.
         reach(group, &[test], seed, 3 * SEEDS);
     }
 }
@@ -219,7 +222,8 @@ fn recent_goals() -> MutexGuard<'static, BTreeMap<(u64, Focus), Goals>> {
     GOALS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A follower restarts with an old copy of its directory. The leader marks the directory as lost.
+/// A follower restarts from an outdated copy of its data directory. The leader must notice, and
+/// mark that directory as lost in the registry.
 pub fn an_old_copy_is_expelled(seed: u64) {
     let mut swarm = Swarm::new(seed, Focus::TwoClusters);
     let leader = swarm.recover();

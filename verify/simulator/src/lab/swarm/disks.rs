@@ -51,8 +51,8 @@ impl Swarm {
         }
     }
 
-    /// Makes a slow disk fast again, and unblocks its hung files. Also ends a stall, unless the
-    /// stall would end within `rest` anyway.
+    /// Restores a disk's normal latency, and resumes any hung file I/O. If the disk is stalled with
+    /// more than `rest` still to go, also ends the stall.
     pub(super) fn speed_up_disk(&mut self, id: NodeId, rest: Duration) {
         if self.sim.disk(id).faults().stalled_until > self.sim.now() + rest {
             self.sim.stall_disk(id, Duration::ZERO);

@@ -58,9 +58,13 @@ impl Swarm {
         self.sim.heal();
     }
 
-    /// Reconnects the `old` leader to its successor `next` in stages, each of which is skipped at
-    /// random: `old` learns the new term, `next` takes a snapshot, `old` starts a slow write, and
-    /// delayed requests arrive.
+    /// Reconnects the deposed leader `old` to its successor `next`. Each of these stages may be
+    /// skipped at random:
+    ///
+    /// 1. `old` learns the new term.
+    /// 2. `next` takes a snapshot.
+    /// 3. `old` starts a slow write.
+    /// 4. `old` receives requests that the partition had delayed.
     fn return_in_stages(&mut self, old: NodeId, next: NodeId) {
         let end = self.sim.raft(old).map_or(0, |raft| raft.log().last().index);
         let (has_long_tail, term) = (end > self.sim.last_committed() + 8, self.sim.term(next));

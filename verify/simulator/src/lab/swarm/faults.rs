@@ -414,9 +414,9 @@ impl Swarm {
         self.sim.run_for(HEARTBEAT * 4);
     }
 
-    /// Whether `id` can safely return with an empty data directory. Its removal must be committed,
-    /// and every initial member must have stored the registry of directory identities, which lets
-    /// it tell the new node from the old one.
+    /// Whether node `id` can safely rejoin with an empty data directory. The node's removal must be
+    /// committed. Also, every initial member must have stored the registry of data directory IDs,
+    /// without which it could mistake the new node for the old one.
     fn may_replace(&self, id: NodeId) -> bool {
         let leader = self.sim.leader().and_then(|leader| self.sim.raft(leader));
         let is_removed = leader.is_some_and(|raft| {

@@ -256,8 +256,8 @@ impl Swarm {
         let is_original = |id: &&NodeId| !self.fleet.predecessors.contains_key(id);
         let oldest = *members.iter().find(is_original).unwrap_or(&any);
         let id = self.choose(&[oldest, oldest, oldest, any]);
-        // Sometimes cut off a node, so that it misses the removal. In a cluster of up to three
-        // members, that is always the node being removed.
+        // Sometimes cut off a node, so that it does not learn of the removal. With three members or
+        // fewer, cut off only the node being removed, because the quorum may need the others.
         let misses = if members.len() > 3 { any } else { id };
         if !self.sim.leads(misses) && self.one_in(2) {
             self.let_lag(misses);

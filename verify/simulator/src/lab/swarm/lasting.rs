@@ -88,9 +88,9 @@ impl Swarm {
     /// Turns off intermittent faults such as message loss and thread preemption, because they could
     /// delay progress indefinitely. Returns each machine's previous preemption setting.
     fn end_random_faults(&mut self) -> Vec<Option<Range<Duration>>> {
-        // Give all links nearly the same delay. After a false alarm of the failure detector, a
-        // candidate waits only slightly longer for the leader's objection than for the other
-        // replies.
+        // Give all links nearly the same delay. If the failure detector wrongly reports the leader
+        // as dead, a follower campaigns. The leader's refusal stops that campaign only if it
+        // arrives at about the same time as the other nodes' replies.
         self.sim.network().weather = LinkFaults {
             delay: HEARTBEAT / 80..HEARTBEAT / 70,
             ..LinkFaults::fair()

@@ -1,5 +1,5 @@
-//! Scripts the one situation in which [the liveness check](super::progress) starts over. It is too
-//! rare for a sample of random runs.
+//! A scripted test of the only case in which [the liveness check](super::progress) is retried: a
+//! faulty leader steps down during the check. Random runs reach this case too rarely.
 
 use biglock::NodeId;
 use biglock::raft::Change;
@@ -11,8 +11,9 @@ use crate::callers::Call;
 use crate::features::Features;
 use crate::goals::Reached;
 
-/// A leader outside the healed majority notices its corrupt or hung files late. It serves a write
-/// and then steps down, so the progress check must start over and pass. Any seed will do.
+/// A leader with corrupt or hung files serves a write, and only then notices the fault and steps
+/// down. The liveness check, which relies on the other nodes as its healthy majority, must start
+/// over and pass. This must work with any seed.
 #[doc(hidden)]
 pub fn a_faulty_leader_steps_down_late() {
     for seed in 0..10 {
@@ -54,8 +55,9 @@ impl Swarm {
         swarm
     }
 
-    /// Adds an empty learner, for which the leader must read its files. The link to the learner is
-    /// slow, so the leader can serve a write before it finds out what the learner needs.
+    /// Adds a learner with an empty log, so that the leader must read its files to bring the
+    /// learner up to date. A slow link to the learner delays that read until the leader has served
+    /// a write.
     fn add_distant_learner(&mut self, leader: NodeId) {
         (0..2).for_each(|_| self.commit_everywhere(leader));
         self.sim.context.checks.is_calm = false;

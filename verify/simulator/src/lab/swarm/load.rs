@@ -149,9 +149,9 @@ impl Swarm {
             && self.call(id, Call::Watch(WaitCondition::Transfer { to, term }))
     }
 
-    /// Requests a membership change after one heartbeat interval. Also tests
-    /// `check_majority_after`: it may allow dropping a voter only if a majority of the remaining
-    /// voters replied during that wait.
+    /// Waits for one heartbeat interval, and then requests a membership change. Also tests the
+    /// leader's safety check, `check_majority_after`: it must refuse to drop a voter unless a
+    /// majority of the remaining voters replied during the wait.
     pub(super) fn change(&mut self, change: Change) {
         let id = self.any_leader();
         let asked = self.sim.clock(id);

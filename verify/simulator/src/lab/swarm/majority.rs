@@ -47,9 +47,9 @@ impl Swarm {
         all
     }
 
-    /// Chooses nodes that form a majority in every configuration of `possible_members`. The choice
-    /// usually avoids the `victims`, so that their faults persist, and prefers the leader if it is
-    /// not a victim.
+    /// Chooses the nodes to heal. They form a majority in every configuration that
+    /// `possible_members` returns. Usually the `victims` of faults are picked last, so that their
+    /// faults persist, and a healthy leader is picked first.
     pub(super) fn choose_majority(&mut self, victims: &[NodeId]) -> Majority {
         let (mut order, leader) = (self.ids(), self.any_leader());
         self.sim.random().shuffle(&mut order);

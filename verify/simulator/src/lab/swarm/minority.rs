@@ -14,8 +14,8 @@ const LIMIT: Duration = TIMEOUT.saturating_mul(20);
 
 impl Swarm {
     /// Injects faults into the largest possible minority of the voters, usually including the
-    /// leader, while a healthy member lags. All healthy members must still apply new commands. The
-    /// cluster must have recovered from any earlier faults.
+    /// leader, while a healthy member lags. All healthy members must still apply new commands. Call
+    /// this only after the cluster has recovered from earlier faults.
     pub(super) fn serve_with_faulty_minority(&mut self) {
         self.sim.context.checks.is_calm = false;
         let (members, leader) = (self.members(), self.any_leader());

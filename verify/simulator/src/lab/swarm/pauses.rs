@@ -1,4 +1,5 @@
-//! Pauses whole processes, and aims faults at the moment after a node has changed its role.
+//! Injects two kinds of faults: pauses of a whole process, and faults that hit a node right after
+//! it changes its role.
 
 use biglock::NodeId;
 

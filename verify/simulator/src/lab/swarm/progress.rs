@@ -1,5 +1,5 @@
-//! The liveness check of the swarm tests. From a fixed time after [a majority was
-//! healed](super::majority), every call must succeed and the term must not change.
+//! The liveness check of the swarm tests. The test [heals a majority](super::majority) and gives it
+//! a fixed time to recover. After that, every call must succeed and the term must not change.
 //!
 //! The calls go to the leader, and to the healed nodes that are connected to it. The leader need
 //! not be a healed node, because Raft keeps any leader that can still commit.
@@ -21,8 +21,9 @@ use crate::Sim;
 use crate::callers::Call;
 use crate::goals::Reached;
 
-/// How long a healed majority gets to recover. A leader can take ten election timeouts to give up
-/// on a hung write, and an election can take eight more if earlier elections have failed.
+/// The time allowed for recovery after a majority is healed. A leader can take ten election
+/// timeouts to give up on a hung write, and an election can take eight more if earlier elections
+/// have failed.
 const WAIT: Duration = TIMEOUT.saturating_mul(30);
 
 /// How long the liveness check keeps making calls. This is longer than a node takes to react to any
@@ -38,7 +39,8 @@ pub(super) enum SharedFault {
     SlowDisks,
 }
 
-/// A call that has failed, or during which the leader has lost its term.
+/// A failure of the liveness check: either a call failed, or the leader was deposed during the
+/// call.
 pub(super) struct FailedCall {
     leader: NodeId,
     message: String,
@@ -82,8 +84,9 @@ impl Swarm {
         use SharedFault::*;
         let fault = self.choose(&[HungFiles, HungFiles, FullDisks, SlowDisks]);
         let fault = self.one_in(4).then_some(fault);
-        // Disconnect the unhealed nodes if a shared fault follows. One of them could need data from
-        // the leader's files, and the leader may step down if it cannot read them.
+        // If `fault` is set, disconnect the nodes outside the majority. Otherwise one of them could
+        // need data from the leader's files. If the fault made those files unreadable, the leader
+        // would be right to step down.
         self.wait_with_writes(majority, fault.is_some() || !self.resists_outsiders());
         self.check_calls(majority, fault)
     }
@@ -148,8 +151,8 @@ impl Swarm {
         match fault {
             SharedFault::HungFiles => self.ids().into_iter().for_each(|id| self.hang_files(id)),
             SharedFault::FullDisks => majority.iter().for_each(|&id| self.fill_disks(id)),
-            // A storage with instant writes cannot be slowed, so the disks would not be equally
-            // slow.
+            // Skip this fault if a node in the majority has a storage with instant writes. That
+            // storage cannot be slowed, and the fault must slow all disks equally.
             SharedFault::SlowDisks if majority.iter().any(is_instant) => {}
             SharedFault::SlowDisks => self.slow_down_disks(),
         }

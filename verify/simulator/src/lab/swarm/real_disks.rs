@@ -1,9 +1,9 @@
 //! The swarm test whose nodes run [the real storage](crate::real_disk).
 //!
-//! Wherever the manual promises that a node can restart, the test restarts it without repairing its
-//! data directory. That is after a kill, a power failure or a failed fsync, and after the node has
-//! reported replacing damaged data. Nodes are also started on full disks, and get more space only
-//! if the start fails.
+//! The manual promises that a node can restart after a kill, a power failure or a failed fsync, and
+//! after it has reported replacing damaged data. In all these cases, the test restarts the node
+//! without repairing its data directory. Nodes are also started on full disks, and get more space
+//! only if the start fails.
 
 use std::sync::MutexGuard;
 
@@ -137,8 +137,8 @@ impl Swarm {
             let node = sim.machines[&id].node.as_ref().filter(|_| sim.is_up(id));
             node.map(|node| node.shared.disk_status(sim.clock(id)))
         };
-        // Skip a node that has already had failed reads, because its report of that earlier repair
-        // could be mistaken for a repair of the new damage.
+        // Skip a leader that has run into damaged data before. Its status may still report the
+        // earlier repair, which the test would mistake for a repair of the new damage.
         if status(&self.sim).is_none_or(|disk| disk.failed_reads > 0) {
             return;
         }

@@ -25,9 +25,9 @@ pub(super) fn settled(sim: &Sim) -> Option<&Raft> {
     (all && leader.transferring_to().is_none()).then_some(leader)
 }
 
-/// Whether the leader's registry has the correct data directory ID for every member that has such
-/// an ID. A leader whose own storage has no ID does not create a registry, so none is required
-/// then.
+/// Whether the leader's registry lists each member's data directory ID correctly. Members whose
+/// storage has no directory ID are skipped. The registry may be absent only if the leader's own
+/// storage has no directory ID, because such a leader does not create a registry.
 fn is_registered(sim: &Sim, leader: &Raft) -> bool {
     let Some(registry) = leader.registry() else {
         return leader.folder().is_none();

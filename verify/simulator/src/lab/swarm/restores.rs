@@ -54,7 +54,8 @@ impl Swarm {
         }
     }
 
-    /// Gives all machines empty disks, restores the backup on one, and adds most of the others.
+    /// Gives all machines empty disks, and restores the backup on one machine. Most of the other
+    /// machines then join the restored cluster as voters.
     fn replace_cluster(&mut self, backup: &Snapshot) {
         let (ids, first) = (self.ids(), self.any_node());
         for &id in &ids {

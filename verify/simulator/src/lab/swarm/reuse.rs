@@ -5,12 +5,14 @@
 //! `docs/operations.md`. The simulator's safety checks are not relaxed for the unsafe situations.
 //! Instead, the simulated operator avoids them:
 //!
-//! - A successor does not restart while it could campaign as its predecessor, or vote for a lagging
-//!   node that confuses the two. It is removed instead.
-//! - While such a lagging node exists, an empty successor hears from the leader before anyone else.
+//! - A successor is removed instead of restarted if, after a restart, it could campaign as its
+//!   predecessor, or vote for a lagging node that mistakes it for the predecessor.
+//! - While such a lagging node exists, a new successor must receive its first messages from the
+//!   leader.
 //! - A successor is promoted only once it has stored its predecessor's removal, so that the cluster
 //!   never depends on a node that must not restart.
-//! - An ID is not reused while such a lagging node could have a long uncommitted tail.
+//! - An ID is not reused while a lagging node that would confuse the ID's two owners could have a
+//!   long tail of uncommitted entries.
 //!
 //! These decisions use only the committed entries and the disks, never the guards under test.
 
@@ -23,17 +25,19 @@ use super::{Swarm, TIMEOUT};
 use crate::Sim;
 use crate::goals::Reached;
 
-/// The history of the removed members that previously had a reused node ID.
+/// The history of a reused node ID's previous owners, which have been removed from the cluster.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Predecessor {
-    /// The commit index when the ID was reused. Once the new node has stored this entry, it is safe
-    /// to restart and promote.
+    /// The commit index when the node ID was reused. The new node can safely be restarted or
+    /// promoted once it has stored the log up to this index.
     replaced_at: u64,
-    /// A node whose log reaches this index can distinguish the ID's new owner from the old one,
-    /// because the log records either the old owner's data directory ID or its removal.
+    /// Any peer whose log reaches this index can tell the new node from its predecessor. By this
+    /// index, the log has either registered the predecessor's data directory or removed the
+    /// predecessor.
     distinct_from: u64,
-    /// Whether the predecessor was a voter at a log index where no registered data directory ID
-    /// distinguishes it from the new node.
+    /// Whether the predecessor was ever a voter while it could be confused with the new node. The
+    /// two can be told apart only if the predecessor's data directory is registered and the new
+    /// node's directory has an identity too.
     voted_unregistered: bool,
     /// Like `voted_unregistered`, but true only if the predecessor had become a voter by promotion,
     /// rather than as an initial member.
@@ -73,9 +77,9 @@ impl Swarm {
         Some(id)
     }
 
-    /// Collects the history of the former owners of `id` from the committed entries and the sent
-    /// messages. A registered data directory ID distinguishes them from the new node only if
-    /// `successor_has_identity` is true.
+    /// Collects the history of the nodes that previously used `id`, from the committed entries and
+    /// the sent messages. `successor_has_identity` says whether the new node's data directory has
+    /// an identity. If not, the registry cannot tell the new node from its predecessors.
     fn predecessor(&self, id: NodeId, successor_has_identity: bool) -> Predecessor {
         let sent = self
             .sim
@@ -134,8 +138,9 @@ impl Swarm {
     /// Whether another node lags so far that it could mistake the new owner of `id` for the old
     /// one.
     fn is_confused_with(&self, id: NodeId, former: Predecessor) -> bool {
-        // Other nodes with reused IDs count too. Once such a node has stored its predecessor's
-        // removal, it may campaign, like any node that does not know that its removal is committed.
+        // Do not exempt peers that have a reused ID themselves, because they can campaign too. A
+        // peer that has stored its predecessor's removal takes that removal for its own, and may
+        // campaign until it learns that the entry is committed.
         self.sim.ids().any(|other| {
             other != id
                 && !self.fleet.offline.contains(&other)
@@ -154,9 +159,10 @@ impl Swarm {
         // from its own on-disk state machine, which can take one right after the restart.
         let may_get_one =
             self.sim.disk(id).state.is_some() || self.sim.ids().any(has_early_snapshot);
-        // A node campaigns until it knows that its removal is committed, even if that removal was
-        // its predecessor's. It does not count its own vote then, but it could count votes
-        // that were granted to the predecessor in the same term.
+        // A removed node may campaign until it learns that its removal is committed, and the new
+        // node may take its predecessor's removal for its own. Such a candidate does not count its
+        // own vote. But if it campaigns in the same term as the predecessor did, it could count
+        // votes that were granted to the predecessor.
         let may_repeat_campaign =
             self.sim.disk(id).inspect(|it| it.hard_state.term) < former.campaigned_in;
         may_repeat_campaign
@@ -215,8 +221,10 @@ impl Swarm {
         has_answered
     }
 
-    /// Records two reachability goals for a node with a reused ID that is still catching up: its
-    /// current configuration lists its predecessor as a voter, or that of a connected node does.
+    /// Records two reachability goals while a node with a reused ID is catching up:
+    ///
+    /// - The node itself uses an old configuration in which its predecessor is a voter.
+    /// - The node is connected to a peer that uses such a configuration.
     pub(super) fn note_old_configuration(&mut self, id: NodeId) {
         let Some((former, raft)) = self.replayed_predecessor(id).zip(self.sim.raft(id)) else {
             return;

@@ -168,7 +168,8 @@ impl Swarm {
         planned.retain(|_, event| !matches!(event, Event::Deliver(message) if is_lost(message)));
     }
 
-    /// Starts a node with new settings, unless it runs or is out of service.
+    /// Starts a node with new settings. Does nothing if the node is already running or has been
+    /// taken out of service.
     pub(super) fn start(&mut self, id: NodeId) {
         if self.sim.is_up(id) {
             return;

@@ -11,8 +11,9 @@ use crate::machine::Machine;
 use crate::{Disk, DiskFaults, linearizable};
 
 impl Swarm {
-    /// Crashes all nodes, recovers a copy of one directory, and adds nodes with new IDs. The copy
-    /// may have a damaged file. If nothing can be salvaged, the old cluster continues.
+    /// Crashes all nodes, and runs disaster recovery on a copy of one node's data directory. Nodes
+    /// with new IDs then join the recovered cluster. The test may first damage a file in the copy;
+    /// if nothing can be salvaged, the run continues with the old cluster.
     pub(super) fn recover_from_survivor(&mut self) {
         let (old_ids, id, with_damage) = (self.ids(), self.any_node(), self.one_in(2));
         old_ids.iter().for_each(|&id| self.sim.crash(id));
