@@ -4,9 +4,9 @@
 use biglock::raft::{AppendResult, Body, MAX_MEMBERS, Raft, StateVersion, StepContext};
 use biglock::{Entry, Members, Message, NodeId, Payload, Time};
 
-/// Mutates the numeric fields of `message` one at a time, in a way that `choice` selects. Each
-/// mutated message must either be rejected by `Raft::contradiction`, which validates messages from
-/// unauthenticated senders, or leave the receiver's invariants intact.
+/// Mutates the numeric fields of `message` one at a time; `choice` selects the mutation. A mutated
+/// message that passes validation must leave the receiver's invariants intact. The validator is
+/// `Raft::contradiction`, which screens messages from unauthenticated senders.
 pub(super) fn check(receiver: &Raft, at: StepContext, message: &Message, choice: u64) {
     let edits: [fn(u64) -> u64; 5] = [
         |value| value.saturating_add(1),
@@ -84,8 +84,9 @@ fn visit_numbers(message: &mut Message, visit: &mut dyn FnMut(&mut u64)) {
     numbers.into_iter().for_each(visit);
 }
 
-/// Checks that `Raft::contradiction` rejects contents that would stop the node later, such as too
-/// many members or an unknown state version, but accepts values that are exactly at the limit.
+/// Tests message validation (`Raft::contradiction`) at its limits. It must reject contents that
+/// would stop the node later, such as too many members or an unknown state version. It must accept
+/// the largest valid values.
 fn check_impossible(receiver: &Raft, message: &Message) {
     if message.term < receiver.term() || receiver.contradiction(message).is_some() {
         return;

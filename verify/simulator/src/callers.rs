@@ -51,9 +51,9 @@ enum Awaits {
 }
 
 impl Awaits {
-    /// Whether the node itself must time the call out. There is no such deadline for a snapshot,
-    /// which waits for the disk, or for calls whose timeout the caller chooses, such as waiting for
-    /// a leader or for an applied index.
+    /// Whether the node itself must time the call out. False for a snapshot request, which waits as
+    /// long as the disk takes. Also false if the caller chooses the timeout, as when it waits for a
+    /// leader or for an applied index.
     fn has_deadline(self) -> bool {
         match self {
             Awaits::Snapshot(_) | Awaits::SnapshotForBackup(_) => false,
@@ -436,9 +436,9 @@ impl Callers {
         steps
     }
 
-    /// Checks that no call with a deadline has waited for `longest_wait`, even if the node's
-    /// threads are blocked. The clock restarts when the applied index advances or a process pause
-    /// ends.
+    /// Checks that every call with a deadline returns within `longest_wait`, even if the node's
+    /// threads are blocked. The allowed time starts over whenever the applied index advances or a
+    /// process pause ends.
     pub(super) fn check_deadlines(&mut self, raft: &Raft, now: Time) {
         if self.applied.0 != raft.applied() {
             self.applied = (raft.applied(), now);

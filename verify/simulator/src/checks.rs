@@ -1,6 +1,8 @@
-//! The simulator's checks beyond the shared [`Invariants`]: applying an entry gives the same result
-//! on all nodes, the state that a node derives from its log is correct, and no thread misses a
-//! wake-up.
+//! The checks that the simulator adds to the shared [`Invariants`]:
+//!
+//! - Applying an entry gives the same result on all nodes.
+//! - The state that a node derives from its log is correct.
+//! - No thread misses a wake-up.
 //!
 //! To keep runs fast, each check examines only what has changed. A violation panics with a
 //! description of the broken rule.
@@ -63,13 +65,13 @@ pub(super) struct Checks {
 pub(super) struct Seen {
     commit: u64,
     pub(super) applied: u64,
-    /// For each term in which the node's commit index advanced, the first index that it newly
-    /// learned to be committed. Tracked only for an on-disk state machine.
+    /// Records in which term the node learned of each commit. A pair `(index, term)` applies to the
+    /// entries from `index` until the next pair's index. Tracked only for an on-disk state machine.
     learned: VecDeque<(u64, Term)>,
     /// The position of the last entry that the node's latest snapshot covers.
     snapshot: Option<Position>,
-    /// The IDs of the node's latest write and latest durable write, and whether its state machine
-    /// has caught up with its snapshot. The storage checks run only when one of these changes.
+    /// `(latest write, latest durable write, whether the state machine has restored the snapshot)`.
+    /// The storage checks run only when this tuple changes.
     stored: Option<(WriteId, WriteId, bool)>,
 }
 
@@ -188,8 +190,8 @@ impl Checks {
         self.invariants.committed.check(id, &plain, KvStore::new())
     }
 
-    /// Checks the entries that a node has asked its storage to keep although a snapshot covers
-    /// them. The node may send them to followers, so they must be the committed ones.
+    /// A node may keep entries on disk that its snapshot already covers, to send them to lagging
+    /// followers. Checks that the `kept` entries are all there and match the committed log.
     pub(super) fn check_kept_entries(&self, id: NodeId, disk: &Disk, kept: RangeInclusive<u64>) {
         if disk.has_failed() {
             return;
@@ -297,8 +299,8 @@ impl Checks {
                 why,
                 Mismatch::OtherFolder | Mismatch::ThisFolder | Mismatch::NoMember
             );
-            // An initial member that was removed before it received a registry never learned the
-            // cluster ID, so it may mistake its own cluster for a foreign one.
+            // An initial member may have been removed before it learned the cluster ID. Such a node
+            // can mistake its own cluster for a foreign one.
             let returns = *why == Mismatch::OtherCluster
                 && !settings.members.is_empty()
                 && self.configurations.ever_lacked(id);
@@ -350,10 +352,10 @@ impl Context {
         {
             seen.learned.pop_front();
         }
-        // After a restart, a node treats everything in its on-disk state machine as committed. So
-        // the term in which it learned of an entry's commit must be durable before it applies the
-        // entry. If it restarted in an earlier term, it could accept a stale leader that lacks the
-        // entry (figure 8 of the Raft paper).
+        // If a node learns in term T that an entry is committed, it must persist T before it
+        // applies the entry to an on-disk state machine. Otherwise the node could restart in an
+        // earlier term, still treat the applied entry as committed, and yet accept a stale leader
+        // that lacks the entry (figure 8 of the Raft paper).
         if let Some(&(_, term)) = seen.learned.front() {
             let stored = disk.inspect(|stored| stored.hard_state.term);
             assert!(
@@ -382,9 +384,9 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
     enforce(check_election_timer(before, &node.raft, &message));
 }
 
-/// The values that blocked callers and the transfer thread wait on, captured before a critical
-/// section. The simulator does not run these two waits, so it checks their wake-ups by comparing
-/// the values before and after the section.
+/// Detects missed wake-ups for two waits that are not simulated: callers wait for a leadership
+/// change, and the transfer thread waits for the snapshot transfers to end. Holds the relevant
+/// state from before a critical section, for comparison with the state after it.
 pub(super) struct Awaited {
     callers: Leadership,
     sends_snapshots: bool,

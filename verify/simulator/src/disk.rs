@@ -53,8 +53,8 @@ impl Default for DiskFaults {
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     contents: Arc<Mutex<Contents>>,
-    /// Simulated snapshot files. A disk with these files also lets the node read log entries back.
-    /// A simulated disk without them receives snapshot data as part of a `Batch`.
+    /// Simulated snapshot files. If set, the disk also supports reading log entries back. If
+    /// `None`, a simulated disk gets the snapshot data as part of a `Batch`.
     files: Option<SnapshotFiles>,
     /// The state machine's persistent state, if the node runs an on-disk state machine.
     pub(super) state: Option<StateDisk>,
@@ -74,9 +74,9 @@ struct Contents {
     is_closed: bool,
     /// The entries up to this index cannot be read.
     damaged: u64,
-    /// The size of the largest snapshot that fits, in bytes, or `None` for no limit. Log writes
-    /// always fit, because a storage reclaims the space of unfinished snapshots for them. To
-    /// simulate a disk without space even for the log, use `DiskFaults::fails`.
+    /// The size of the largest snapshot that fits, in bytes, or `None` for no limit. Log writes are
+    /// exempt, because a storage frees space for the log by deleting unfinished snapshots. To
+    /// simulate a disk that is too full even for the log, use `DiskFaults::fails`.
     room: Option<usize>,
     /// Whether `room` has been limited at any time since the node last started.
     was_full: bool,

@@ -27,8 +27,8 @@ impl ForeignNode {
 
     /// Handles a message, and sends the answers.
     pub(super) fn receive(&mut self, context: &mut Context, message: Message) {
-        // Ignore replies, which answer requests from the node that ran on this machine before.
-        // `Sim::receive_foreign` tests how a node handles replies from another cluster.
+        // Ignore replies, because they are meant for the regular node that previously ran on this
+        // machine. Replies that cross clusters are tested by `Sim::receive_foreign` instead.
         if is_reply(message.body.inner()) && !matches!(message.body, Body::Introduction(_)) {
             return;
         }

@@ -8,7 +8,7 @@ use biglock::raft::{GaveUp, Raft, Role};
 use super::pairs::Ingredient;
 use super::{Context, Disk};
 
-/// Defines the goals, in groups according to the tests that must reach them.
+/// Defines the reachability assertions (*goals*), grouped by the tests that must reach them.
 macro_rules! goals {
     ($($group:ident { $($name:ident,)* })*) => {
         /// A reachability goal: a situation that some run must reach.

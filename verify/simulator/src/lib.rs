@@ -224,8 +224,8 @@ impl Sim {
         sim
     }
 
-    /// Adds a machine without starting it. Without members in its settings, it waits to be added to
-    /// the cluster.
+    /// Adds a machine without starting it. If `settings` lists no members, the node will wait to be
+    /// added to the cluster.
     pub fn add_machine(&mut self, settings: Settings, faults: DiskFaults) {
         let (id, mut disk) = (settings.id, Disk::new(faults));
         // Nodes with an even ID keep snapshots in files, and the others keep them in their write
@@ -299,7 +299,8 @@ impl Sim {
 
     /// Starts a machine with the content of its disk.
     pub fn start(&mut self, id: NodeId) {
-        // Starts at time zero are only test setup, so leave them out of the failure diagram.
+        // A node that starts at time zero is part of the test setup, so leave its start out of the
+        // failure diagram.
         if self.now() > Time::ZERO {
             self.act(format!("server {} starts", id.0));
         }

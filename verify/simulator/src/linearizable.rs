@@ -71,9 +71,9 @@ use biglock::kv::{Command, Reply};
 
 use search::{Operation, Search, Verdict};
 
-/// The maximum number of states that [`check`] explores per key. This takes up to some seconds and
-/// a few hundred megabytes. A linearizable history of thousands of operations on a few keys takes
-/// thousands of states.
+/// The maximum number of states that [`check`] explores per key. Reaching this limit takes a few
+/// seconds and a few hundred megabytes at most. For comparison, a linearizable history with
+/// thousands of operations on a few keys needs only thousands of states.
 pub const STATES: u64 = 1_000_000;
 
 /// Identifies an operation of a [`History`].
@@ -290,9 +290,9 @@ fn verdict(records: &[&Record], states: u64) -> Verdict {
     Search::new(records.iter().map(|record| record.operation(usize::MAX))).run(states)
 }
 
-/// Shrinks a non-linearizable history for the failure report. Cuts it off after the first reply
-/// that no order explains, and drops the early reads that the violation does not depend on. Returns
-/// the remaining operations, and the operation that got the unexplained reply.
+/// Shrinks a non-linearizable history for the failure report. Truncates the history after the first
+/// reply that makes it non-linearizable, and drops the early reads that the violation does not
+/// depend on. Returns the remaining operations, and the operation that got that reply.
 fn shrink<'a>(records: &[&'a Record], states: u64) -> (Vec<&'a Record>, &'a Record) {
     let by_return = |keep: &dyn Fn(&Record) -> bool| {
         let mut kept: Vec<&Record> = records.iter().copied().filter(|r| keep(r)).collect();

@@ -1,7 +1,11 @@
-//! Checks how a node would react to three events: a vote request during a leader's lease, the loss
-//! of its data directory, and a message from another cluster. The vote request goes to a clone of
-//! the node, and a temporary node with empty storage simulates the loss. These two events are thus
-//! checked even if they never occur in the simulation itself.
+//! Checks how a node would react to three events:
+//!
+//! - A vote request during a leader's lease. The request goes to a clone of the node.
+//! - The loss of its data directory. A temporary node with empty storage stands in for the node.
+//! - A message from another cluster.
+//!
+//! The first two checks are hypothetical, so they run even if the simulation never produces these
+//! events.
 
 use std::collections::BTreeSet;
 
@@ -171,8 +175,8 @@ impl Machine {
         }
     }
 
-    /// Whether the node would still refuse to vote or campaign at the time `then`, both if it keeps
-    /// running and if it restarts at `now`.
+    /// Whether the node keeps its lease promise, not to vote or campaign, until the time `then`.
+    /// Checks two cases: the node keeps running, or it restarts at `now`.
     fn keeps_promise(&self, now: Time, then: Time) -> bool {
         let restarted = self.load(self.input(now), self.disk.inspect(Stored::clone), None);
         let running = self.node.as_ref().map(|node| node.shared.raft.clone());

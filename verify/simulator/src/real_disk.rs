@@ -131,8 +131,9 @@ impl RealDisk {
                 before.folder == now.folder && old <= new,
                 "the storage of {id} loses its identity: it loads {now:?}, not {before:?}"
             );
-            // A registry that is newer than the acknowledged one must come either from the
-            // snapshot, or from an interrupted write whose log record also survived.
+            // The loaded registry may be newer than the last acknowledged registry in only two
+            // cases: it comes from the snapshot, or it comes from an interrupted write whose log
+            // record survived too.
             assert!(
                 new <= old.max(loaded.log.before().index) || has_same_log(loaded, &self.attempted),
                 "the storage of {id} has the registry of a write without its record"

@@ -116,9 +116,10 @@ impl Configurations {
     pub(super) fn check_registry(&self, raft: &Raft, disk: &Disk) {
         let (id, commit) = (raft.id(), raft.commit());
         let known = as_of(&self.registries, commit);
-        // A joining node may restart before its log reaches the entry of a disaster recovery. It
-        // then uses the registry stored in its data directory, which already has the new cluster ID
-        // and so differs from the registry in the log.
+        // After a disaster recovery, a joining node may restart before it has received the entry
+        // that assigns the new cluster ID. The node then loads the registry copy in its data
+        // directory. That copy already has the new cluster ID, while the node's log still has the
+        // old ID.
         let end = raft.log().last().index;
         let uses_copy = self.recovery.is_some_and(|(last, _)| end < last)
             && raft.registry() == self.as_stored(as_of(&self.registries, end)).as_ref();
@@ -133,10 +134,10 @@ impl Configurations {
                     .map(|(at, copy)| (*at, copy))
                     .unzip();
                 let right = as_of(&self.registries, commit.max(since.unwrap_or(0)));
-                // A node that is not registered yet may have no stored copy. It stores one only
-                // once the registry lists its data directory, or its leader's requests carry the
-                // cluster ID. And it may have lost its leader by the time a snapshot with the
-                // registry becomes durable.
+                // A node may lack a stored copy of the registry as long as the registry does not
+                // list its data directory. Such a node stores a copy only if its leader's requests
+                // carry the cluster ID. Even a snapshot that contains the registry is not enough,
+                // because the node may have lost its leader by the time the snapshot is durable.
                 let is_own =
                     |registry: &Registry| registry.folders.get(&id) == Some(&Some(identity.folder));
                 let is_unbound = copy.is_none() && !right.is_some_and(is_own);

@@ -80,8 +80,9 @@ impl Sim {
     }
 }
 
-/// Wraps a `Disk` to expose its identity and snapshot store through `Storage`, as a restore
-/// requires. `Disk` itself omits those methods, because a simulated node gets both in other ways.
+/// Wraps a `Disk` for a restore, which needs the `Storage` methods for the identity and the
+/// snapshot store. `Disk` does not implement those methods, because simulated nodes do not use
+/// them.
 struct Folder(Disk);
 
 impl Storage for Folder {

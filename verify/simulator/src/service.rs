@@ -201,9 +201,9 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
 
     /// Like [`run`](Self::run), but returns a failure instead of panicking.
     ///
-    /// To detect a state machine that reads the wall clock, the test finally replays the first
-    /// seed's log in a later wall-clock second. A short test may therefore wait for up to one
-    /// second.
+    /// To detect a state machine that reads the wall clock, the test ends by replaying the first
+    /// seed's log. The clock must have reached a new second since that seed ran, so a short test
+    /// may wait for up to one second.
     ///
     /// # Errors
     /// The failure of the first seed that fails.

@@ -298,8 +298,8 @@ impl Machine {
                     node.files.covered = covered;
                     store.discard_partial(index);
                 }
-                // Check only real files. A test that simulates the loss of files reports that loss
-                // to the node itself.
+                // Only the real storage needs this check. To simulate lost files on other disks, a
+                // test notifies the node directly.
                 if self.disk.is_real() {
                     enforce(store.check_files());
                 }

@@ -7,14 +7,14 @@ use bytes::Bytes;
 
 use super::{Outcome, Record, search};
 
-/// The diagram shows at most this many operations that completed before the offending operation,
-/// and at most this many that never completed.
+/// Limits two groups of rows in the diagram, each to this number: operations that completed before
+/// the offending operation began, and operations that never completed.
 const BEFORE: usize = 8;
 
 /// The maximum length of a value, in characters, that is printed in full.
 const LONGEST: usize = 24;
 
-/// Draws the timeline of one key around `culprit`, the operation whose reply no order explains.
+/// Draws the timeline of one key around `culprit`, the operation that violates linearizability.
 /// Includes the last operation that could have written the value that `culprit` saw.
 pub(super) fn draw(records: &[&Record], culprit: &Record) -> String {
     let wrote = records.iter().rev().find(|record| {
@@ -24,8 +24,9 @@ pub(super) fn draw(records: &[&Record], culprit: &Record) -> String {
     draw_rows(records, culprit, wrote.copied(), describe)
 }
 
-/// Draws one row per operation: for `culprit`, whose reply no order explains, for the operations
-/// that overlap or closely precede it, and for `related`. `describe` returns a row's label.
+/// Draws a timeline with one row per operation. It shows `culprit`, which violates linearizability,
+/// the operations that overlap or closely precede `culprit`, and the `related` operation, if any.
+/// `describe` returns a row's label.
 pub(super) fn draw_rows<C, R>(
     records: &[&Record<C, R>],
     culprit: &Record<C, R>,

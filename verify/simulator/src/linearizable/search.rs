@@ -23,8 +23,8 @@ pub(super) enum Verdict {
         states: u64,
     },
     NoOrder,
-    /// The search reached its state limit. `furthest` is the invocation position of the first
-    /// operation that the most advanced attempt had not linearized.
+    /// The search reached its state limit. `furthest` tells how far it got: the position in the
+    /// history at which the first operation that it could not get past was invoked.
     Exhausted {
         furthest: usize,
     },
@@ -34,8 +34,8 @@ pub(super) enum Verdict {
 /// which reduces the number of states.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Value {
-    /// A value that may matter: an operation observed it, or observed a longer value that appends
-    /// could turn it into. `None` means that the key is absent.
+    /// A value that some operation observed, or a prefix of such a value, which later appends could
+    /// complete. `None` means that the key is absent.
     Seen(Option<Bytes>),
     /// A value that was never observed, not even as a prefix of a longer value. It stays `Unseen`
     /// until a put or delete replaces it.
@@ -59,8 +59,8 @@ pub(super) struct State<V> {
 pub(super) struct Search<'a> {
     /// The completed operations in the order of invocation.
     completed: Vec<Completed<'a>>,
-    /// The operations with an unknown outcome that may have changed something, in the order of
-    /// invocation.
+    /// The writes whose outcome is unknown, in order of invocation. Each may or may not have taken
+    /// effect.
     unknown: Vec<Operation<'a>>,
     /// Every value that an operation observed, plus the expected value of each compare-and-swap
     /// whose outcome is unknown.
@@ -122,8 +122,8 @@ fn may_leave(command: &Command, value: &Option<Bytes>) -> bool {
 }
 
 fn first_that_begins_with<'s>(seen: &'s BTreeSet<Bytes>, value: &Bytes) -> Option<&'s Bytes> {
-    // In sorted order, the values with the prefix `value` come first among those that are at least
-    // `value`. So only the first element of the range needs checking.
+    // All values that start with `value` sort together, beginning where `value` itself would be. So
+    // only the first element of the range needs checking.
     let first = seen.range(value.clone()..).next();
     first.filter(|seen| seen.starts_with(value))
 }
@@ -229,9 +229,12 @@ impl<'a> Search<'a> {
         depth_first(&invoked, Value::Seen(None), bound, enabled, next)
     }
 
-    /// Linearizes the operations that never need backtracking: reads that match the current value,
-    /// and, while the value is `Unseen`, puts of other unobserved values. Returns the completed
-    /// operations that may come next.
+    /// Greedily linearizes two kinds of operations that never need backtracking:
+    ///
+    /// - A read that matches the current value.
+    /// - A put that replaces one unobserved value with another.
+    ///
+    /// Returns the completed operations that may be linearized next.
     fn order_harmless(&self, state: &mut State<Value>) -> Vec<usize> {
         loop {
             let enabled = state.enabled(&self.completed, |done| (done.invoked, done.returned));
@@ -246,11 +249,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// If `before` is a put or a delete, linearizes all enabled puts of unobserved values directly
-    /// before it, where they are overwritten at once.
+    /// Linearizes the `enabled` puts whose values were never observed, just ahead of the command
+    /// `before`, which then overwrites them. Does nothing unless `before` is a put or a delete.
     ///
-    /// This loses no valid order. Wherever else such a put could go, it would also have to be
-    /// overwritten before the next read, so moving it here changes no reply.
+    /// This shortcut is safe. In any valid order, an unobserved put is overwritten before the next
+    /// read, so moving the put here changes no reply.
     fn hide(&self, before: &Command, enabled: &[usize], state: &mut State<Value>) {
         if matches!(before, Command::Put { .. } | Command::Delete { .. }) {
             for &at in enabled.iter().filter(|&&at| self.completed[at].invisible) {
@@ -365,7 +368,8 @@ impl<'a> Search<'a> {
         );
         let mut value = match found {
             Value::Seen(value) => value.clone(),
-            // A get or compare-and-swap here would have observed the value, but no operation did.
+            // This order is impossible: a get or compare-and-swap observes the current value, but
+            // `Unseen` means that no operation observed it.
             Value::Unseen if sees_or_swaps => return None,
             Value::Unseen => None,
         };

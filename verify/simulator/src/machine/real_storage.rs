@@ -14,8 +14,8 @@ use crate::{Context, Event, NodeEvent, between};
 const MAX_INTERRUPTIONS: usize = 3;
 
 impl Machine {
-    /// Opens the storage and checks what it loads. Before that, it randomly makes a few attempts to
-    /// open the storage that crash partway through.
+    /// Opens the storage and checks the loaded data. Sometimes first simulates a few starts that
+    /// crash while the storage is being opened.
     pub(super) fn open_real_storage(&self, context: &mut Context) {
         let Some(mut real) = self.disk.real() else {
             return;
@@ -57,9 +57,9 @@ impl Machine {
         context.reaches(Reached::InterruptedOpening, true);
     }
 
-    /// Simulates either a process kill or a power failure, at a random file operation of the I/O in
-    /// progress. This also works while the node is down, when a power failure can still lose data
-    /// that was not fsynced.
+    /// Simulates either a process kill or a power failure, at a random point in the I/O in
+    /// progress. May also be called while the node is down, because a power failure can still lose
+    /// data that the node never fsynced.
     pub(super) fn crash_real_storage(&mut self, context: &mut Context) {
         let Some(mut real) = self.disk.real() else {
             return;

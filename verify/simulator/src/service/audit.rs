@@ -1,9 +1,9 @@
 //! Diagnoses bugs in a user's state machine by replaying the committed log in different ways.
 //!
 //! A *reference* instance of the state machine applies each entry when it is committed, and never
-//! restores a snapshot. Each experiment replays the log on a second instance and varies one thing,
-//! for example by starting from a snapshot. If the two instances then differ in their replies or
-//! state, the variation points to the bug: in the example, to the snapshot code.
+//! restores a snapshot. Each experiment replays the log on a second instance with one thing
+//! changed, and compares the replies and states. For example, if the instances differ only when the
+//! second starts from a snapshot, the bug is in the snapshot code.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -17,8 +17,9 @@ use fastrand::Rng;
 use super::instance::{Instance, Order, Service};
 use crate::Sim;
 
-/// The state machine bugs that the audit can diagnose. A bug can also cause the symptoms of those
-/// listed after it, so the audit reports the earliest variant that it finds.
+/// The state machine bugs that the audit can diagnose, in order of priority. One bug can fail
+/// several experiments: a non-deterministic `apply`, for example, also makes snapshots look wrong.
+/// So if several variants match, the audit reports the variant that is declared first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Mistake {
     NotDeterministic,
@@ -139,7 +140,8 @@ impl<'a, M: StateMachine> Audit<'a, M> {
     }
 
     /// Runs the experiments after the simulation has ended with the result `ran`. If the simulation
-    /// or an experiment failed, returns the most likely cause, or else the original error.
+    /// or an experiment failed, tries to diagnose the bug. The returned error is the diagnosis, or
+    /// the original error if no cause was found.
     pub(super) fn conclude(&mut self, sim: &Sim, ran: Result<(), String>) -> Result<(), String> {
         if self.is_broken {
             return ran;

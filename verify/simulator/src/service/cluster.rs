@@ -78,7 +78,7 @@ impl Cluster {
                 keep_entries: sim.random().u64(..8),
                 ..Settings::new(id, members.unwrap_or_default())
             };
-            // `add_machine` gives nodes with an even ID snapshot files. Those nodes exercise
+            // `add_machine` enables snapshot files on nodes with an even ID. Those nodes exercise
             // `freeze` and `restore_from`, while the others use `snapshot` and `restore`.
             sim.add_machine(settings, DiskFaults::default());
         }

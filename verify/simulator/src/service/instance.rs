@@ -30,9 +30,9 @@ pub(super) enum Order {
     IsIgnored,
 }
 
-/// Two different snapshots prove that the states differ only if each comes back unchanged from this
-/// many round trips through `restore` and `snapshot`. For a state with a randomised encoding, the
-/// probability of a false alarm is below `4^-ROUND_TRIPS`.
+/// How many times a snapshot is restored and taken again, to test that its encoding is stable.
+/// Different snapshots prove that two states differ only if both encodings are stable. The
+/// probability that a randomised encoding causes a false alarm is below `4^-ROUND_TRIPS`.
 const ROUND_TRIPS: usize = 16;
 
 /// A failure report truncates each command and reply to this many bytes by default.
