@@ -32,9 +32,9 @@ pub fn diagram(
             journey.begins.push((lane, text));
         }
     }
-    // Every message sent so far, as (message ID, step that sent it, position among that step's
-    // messages). If a message was sent several times, the arrow for its arrival starts at the
-    // latest send.
+    // Every message sent so far, as (message ID, index of the sending step, index within that
+    // step's output). Used to draw an arrow from a send to its delivery. If a message was sent
+    // several times, the arrow starts at the latest send.
     let mut wire: Vec<(u32, usize, usize)> = Vec::new();
     for (step, action) in path.iter().enumerate() {
         let lane = usize::from(action.node);

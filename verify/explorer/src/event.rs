@@ -43,8 +43,8 @@ pub enum Event {
     Count,
     /// Heartbeats are due.
     Beat,
-    /// Heartbeats are due, and the leader has timed out waiting for replies from a majority or for
-    /// a leadership transfer.
+    /// The leader's heartbeat timer fires after a long silence. The leader then abandons any
+    /// leadership transfer, or steps down if check-quorum finds no majority.
     GiveUp,
     /// A client proposes a command.
     Propose,
@@ -58,9 +58,8 @@ pub enum Event {
     Snapshot,
     /// The node starts the membership change with this index in `Order::changes`.
     ///
-    /// This variant also carries the events of the private `Background` enum, such as a background
-    /// thread finishing a job. In searches that model those threads, values from 24 up are such
-    /// events, not membership changes.
+    /// In searches that model background threads, a value of 24 or more has a different meaning: it
+    /// encodes a variant of the private `Background` enum, such as a thread finishing its job.
     Change(u8),
     /// The node starts a leadership transfer to the n-th node.
     Transfer(u8),
@@ -74,7 +73,8 @@ pub enum Event {
 
 /// An event of a node's background threads or environment. Only searches that run nodes as in
 /// production (see [`Setup`](super::setup::Setup)) have these events. Adding variants to the public
-/// [`Event`] would be a breaking change, so they are encoded as unused values of [`Event::Change`].
+/// [`Event`] would be a breaking change, so these events are encoded as unused values of
+/// [`Event::Change`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Background {
     /// The apply thread finishes its job.

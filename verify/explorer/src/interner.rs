@@ -63,9 +63,9 @@ pub fn name_of(machine: &Machine) -> u128 {
 /// Hashes a node's state once for each permutation of the node IDs in `renamings`.
 ///
 /// If `forget` is true, the hashes ignore the sequence numbers of the node's disk writes, which
-/// merges more states. Pass true only if every write completes in the step that starts it.
-/// Otherwise, a pending write's sequence number becomes part of a later state, so two merged states
-/// could have different successors.
+/// merges more states. Pass true only if every write completes in the step that starts it. A write
+/// that stays pending stores its sequence number in the node's state, so two states with the same
+/// hash could then lead to states with different hashes.
 pub(super) fn names_of(machine: &Machine, renamings: &[Renaming], forget: bool) -> Vec<u128> {
     let Machine {
         raft,
@@ -115,10 +115,11 @@ impl Interner {
         )
     }
 
-    /// Frees all specification states (`Cluster`s) except those with the IDs in `numbers`. This
-    /// saves memory, because most of these states are needed at only one depth of the breadth-first
-    /// search. The remaining states get new IDs, which are written back to `numbers`. Every
-    /// worker's cache must then [forget](Cache::forget_clusters) the old IDs.
+    /// Saves memory by freeing the specification states (`Cluster`s) whose IDs are not in
+    /// `numbers`. Most such states are needed at only one depth of the breadth-first search.
+    ///
+    /// The remaining states get new IDs, which are written back to `numbers`. Every worker's cache
+    /// must then [forget](Cache::forget_clusters) the old IDs.
     pub(super) fn keep_clusters<'a>(&self, numbers: impl Iterator<Item = &'a mut u32>) {
         let mut clusters = locked(&self.clusters);
         let all = std::mem::take(&mut *clusters).values;

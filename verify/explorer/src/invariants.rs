@@ -86,7 +86,7 @@ pub const GOALS: &[&str] = &[
     "a snapshot is installed during a pre-vote",
 ];
 
-/// If `message` is a reply, returns the role that its receiver had when it sent the request. For
+/// For a reply, returns the role that the requesting node had when it sent the request. For
 /// example, a `VoteReply` answers a candidate.
 pub fn asked_as(message: &Message) -> Option<RoleKind> {
     match message.body.inner() {
@@ -97,8 +97,9 @@ pub fn asked_as(message: &Message) -> Option<RoleKind> {
     }
 }
 
-/// Detects a reply from an old term whose receiver is again a candidate or leader, and so could
-/// mistake the reply for a current one. Returns the name of that situation in `GOALS`.
+/// Detects a stale reply that the receiver could mistake for a current one: the request was sent in
+/// an earlier term, but the receiver now has the same role again (candidate or leader). Returns the
+/// name of that situation in `GOALS`.
 pub fn late_answer(message: &Message, receiver: &Raft) -> Option<&'static str> {
     let role = receiver.role().kind();
     if message.term >= receiver.term() || asked_as(message) != Some(role) {
@@ -179,8 +180,8 @@ impl Transition<'_> {
         Ok((history, reached))
     }
 
-    /// Checks that no majority could elect another leader while a leader's lease is valid. Returns
-    /// a bit mask of the situations in `GOALS` that the step reached.
+    /// Checks lease safety: while a leader's lease is valid, no majority may be free to elect a
+    /// different leader. Returns a bit mask of the situations in `GOALS` that the step reached.
     pub(super) fn leases(&self, setup: &Setup) -> Result<u64, String> {
         let time = |node: &NodeSummary| node.machine.time(Some(setup));
         let (now, mut reached) = (time(self.new), 0);
@@ -245,8 +246,8 @@ impl Transition<'_> {
         *which(&mut self.edit(history).used) += 1;
     }
 
-    /// Sets the bits in `reached` for the situations in `GOALS` that this step's new messages show,
-    /// such as a refused vote.
+    /// Looks for reachability goals, such as a refused vote, in the messages that this step sent.
+    /// Sets a bit in `reached` for each goal found.
     fn note_messages(&self, reached: &mut u64) {
         for &number in self.fresh {
             let summary = (self.told)(number);

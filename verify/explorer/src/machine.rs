@@ -41,7 +41,7 @@ pub struct Machine {
     pub files: SnapshotDisk,
     /// How many heartbeat rounds the node has sent as leader of the current term.
     pub beats: u8,
-    /// How often the node has restarted. The count serves only to make read IDs differ after a
+    /// How many times the node has restarted. The count serves only to make read IDs differ after a
     /// restart, so it stays zero if the search allows no reads.
     pub lives: u8,
     /// The checker's record of what the node has done, across restarts. The node cannot see it.
@@ -80,8 +80,8 @@ pub enum Input<'a> {
     Count,
     /// Heartbeats are due.
     Beat,
-    /// Heartbeats are due, and the leader has timed out waiting for replies from a majority or for
-    /// a leadership transfer.
+    /// The leader's heartbeat timer fires after a long silence. The leader then abandons any
+    /// leadership transfer, or steps down if check-quorum finds no majority.
     GiveUp,
     /// A client proposes a command.
     Propose,
@@ -140,8 +140,9 @@ fn at(now: Time) -> StepContext {
 }
 
 /// The attempt number that the explorer gives to every pre-vote. A real node uses a new number each
-/// time, to ignore replies to its earlier pre-votes. With a fixed number, the node counts those
-/// replies too. The safety properties must still hold, because a pre-vote promises nothing.
+/// time, to ignore replies to its earlier pre-votes. In the explorer, the number is fixed, so a
+/// node also counts such stale replies. The safety properties must still hold, because a pre-vote
+/// promises nothing.
 const ATTEMPT: u64 = 2000;
 
 impl Machine {
@@ -463,8 +464,8 @@ impl Step<'_> {
                     now: self.now,
                     random: ATTEMPT,
                 };
-                // Discard the returned `Ballot`, because it cannot be cloned with the search state.
-                // `Step::count` creates an equal one when it counts the votes.
+                // Discard the returned `Ballot`: search states must be cloneable, and a `Ballot` is
+                // not. `Step::count` recreates the ballot when it counts the votes.
                 let _ = self.section(|raft| raft.campaign(begin))?;
             }
             Input::Count => self.count()?,
@@ -625,9 +626,9 @@ impl Step<'_> {
     /// Counts the votes, as the election thread would.
     ///
     /// `Raft::count_votes` needs the `Ballot` that `Raft::campaign` returned. That ballot was
-    /// discarded, because search states must be cloneable and a `Ballot` is not. Only a campaign
-    /// can create a ballot, so `ballot` gets an equal one by letting a throwaway node campaign
-    /// with the same term and attempt number.
+    /// discarded, because search states must be cloneable and a `Ballot` is not. The only way to
+    /// recreate the ballot is to start another campaign, so the helper function `ballot` starts one
+    /// on a throwaway node, with the same term and attempt number.
     fn count(&mut self) -> Result<(), String> {
         let Some((term, attempt)) = self.machine.raft.campaign_running() else {
             return Ok(());

@@ -79,8 +79,8 @@ static SMALL: LazyLock<Vec<Order>> = LazyLock::new(|| {
         smaller("orders-replication-small", |order| {
             order.bounds.beats = 0;
         }),
-        // In the initial logs, node 1 led term 2 and replicated that term's no-op to node 2. Node 3
-        // then led term 3, and did not replicate its no-op.
+        // The search starts after two leader changes. The first node led term 2 and replicated its
+        // no-op to the second node. The third node then led term 3, but replicated nothing.
         smaller("orders-figure-8-small", |order| {
             order.bounds.campaigns = 3;
             order.start = &[
@@ -90,8 +90,8 @@ static SMALL: LazyLock<Vec<Order>> = LazyLock::new(|| {
             ];
             order.committed = 1;
         }),
-        // In the initial logs, node 1 led term 2 and node 2 led term 3. Each appended a no-op at
-        // index 2 that no other node received.
+        // The search starts with logs that conflict at index 2. The first node has an unreplicated
+        // no-op from term 2 there, and the second node has one from term 3.
         smaller("orders-snapshots-small", |order| {
             order.small_messages = true;
             order.property = "a snapshot in several messages replaces any log";
@@ -394,9 +394,9 @@ static ORDERS: &[Order] = &[
         property: "a node uses the members that its snapshot and log give, also if a snapshot replaces an uncommitted change",
         rules: &["section-6", "section-7"],
         bounds: terms(2).campaigns(1).beats(1).snapshots(1),
-        // Only node 1 has entry 3, which removes node 2 from the cluster. If node 1 is elected, it
-        // can commit the removal. Any other leader can take a snapshot that ends before entry 3,
-        // and that snapshot then replaces node 1's longer log.
+        // Only the first node has entry 3, which removes the second node from the cluster. If the
+        // first node is elected, it can commit the removal. Any other leader can take a snapshot
+        // that ends before entry 3, and that snapshot then replaces the first node's longer log.
         start: &[&[Noop(1), Noop(1), Without(1, 1)], ONE, ONE],
         committed: 1,
         goals: &["a snapshot replaces a longer log with an uncommitted change of the members"],
@@ -407,7 +407,8 @@ static ORDERS: &[Order] = &[
         property: "a voter that returns without its data folder elects no leader that lacks a committed entry",
         rules: &["figure-3-completeness"],
         bounds: terms(3).campaigns(3).proposals(1).beats(1),
-        // Nodes 1 and 3 had acknowledged entry 2. Node 3 returns with an empty data directory.
+        // Entry 2 was committed by being stored on the first and third nodes. The third node has
+        // since lost its data directory, so it starts with an empty log.
         start: &[&[Noop(1), Noop(1)], ONE, &[]],
         committed: 2,
         lost_folder: Some(2),
@@ -588,8 +589,8 @@ static ORDERS: &[Order] = &[
         bounds: terms(6).campaigns(3),
         one_entry: true,
         late_answers: true,
-        // Node 1 led term 2 and appended two entries, of which node 2 received the first. Node 3
-        // led term 3 and appended one entry, which no other node received.
+        // The first node led term 2 and appended entries 2 and 3. The second node received only
+        // entry 2. The third node then led term 3, and appended an entry that it did not replicate.
         start: &[
             &[Noop(1), Noop(2), Noop(2)],
             &[Noop(1), Noop(2)],

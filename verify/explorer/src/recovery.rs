@@ -3,8 +3,8 @@
 //! From each state, all messages in transit are lost, and some nodes may stay down forever. The
 //! other nodes, the *survivors*, see no more faults: none crashes, every message between them
 //! arrives once and in order, and they campaign in turn. They must elect a leader that accepts a
-//! new command and commits it. This shows that one successful continuation exists. The simulator
-//! checks that a cluster finds one in time.
+//! new command and commits it. This shows that one successful continuation exists. Whether a
+//! cluster also recovers quickly enough is tested by the simulator.
 //!
 //! The check runs once with all nodes, and once for each smaller set of survivors for which Raft
 //! guarantees progress (see `survivors`). There are two exceptions:
@@ -33,12 +33,12 @@ use super::summary::NodeSummary;
 /// correct cluster needs fewer. The limit catches nodes that reply to each other forever.
 const MAX_STEPS: usize = 5_000;
 
-/// How many heartbeat rounds the followers get to catch up. This is more than a leader needs to
-/// detect any lost message.
+/// The followers must catch up with the leader within this many heartbeat rounds. The limit leaves
+/// the leader enough rounds to detect any lost message.
 const ROUNDS_TO_CATCH_UP: usize = 15;
 
-/// The surviving nodes take turns to campaign until a leader commits a command. Element `n` is how
-/// many times in a row each node campaigns on its n-th turn.
+/// How many times in a row a node campaigns on its first turn, its second turn, and so on. The
+/// surviving nodes take turns until a leader commits a command.
 ///
 /// Without pre-vote, one campaign per node can livelock. Suppose that candidate A needs B's vote,
 /// but B does not know that A is a member. B never sends A a request, so B's term rises without A
@@ -49,9 +49,10 @@ const CAMPAIGNS_IN_A_ROW: [usize; 5] = [1, 1, 1, 3, 3];
 /// Why the cluster is stuck or which property it violated, and the steps that led to the failure.
 type Failure = (String, Vec<Action>);
 
-/// Checks that the cluster can elect a leader and commit from `state` with all nodes running. In
-/// built-in searches, also checks each majority that must make progress while the other nodes stay
-/// down. `settled` caches the hashes of the cases that have passed.
+/// Checks that the cluster can recover from `state`, that is, elect a leader and commit. The check
+/// runs with all nodes up. Built-in searches repeat it for each majority that should be able to
+/// recover alone, with the other nodes down. `settled` caches the hashes of the cases that have
+/// passed.
 pub(super) fn check(
     cache: &mut Cache<'_>,
     state: &State,
@@ -199,9 +200,10 @@ impl Cluster<'_, '_> {
         self.settle(nth)?;
         while let Some(message) = self.wire.pop_front() {
             let summary = &self.cache.message(message).value;
-            // A voter may refuse its vote if it has heard from a leader recently. The simulated
-            // clock stands still, so that contact would stay recent forever. Therefore deliver vote
-            // requests, and no other messages, as if the contact were long ago.
+            // A node may refuse to vote if it has heard from a leader recently. The simulated clock
+            // stands still, so the node would refuse forever. Therefore mark vote requests as
+            // `late`, which simulates a long silence from the leader. Other messages arrive
+            // normally.
             let (to, late) = (summary.to, summary.asks_for_vote);
             if self.survivors.contains(to) {
                 self.act(to, Event::Receive(message, late))?;

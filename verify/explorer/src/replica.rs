@@ -1,5 +1,5 @@
-//! The state machine that the explored nodes replicate. Its state depends on every applied entry
-//! and their order, and on the replies to clients, so that diverging nodes can be detected.
+//! The state machine that the explored nodes replicate. Its state reflects the applied entries,
+//! their order, and the replies to clients, so comparing states reveals nodes that have diverged.
 
 use std::time::Duration;
 

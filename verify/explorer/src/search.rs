@@ -65,8 +65,8 @@ pub struct Found {
     pub exhausted: bool,
     /// How many steps reached each goal.
     pub goals: BTreeMap<&'static str, u64>,
-    /// The sizes of four tables, in this order: distinct node states, distinct messages, distinct
-    /// histories, and states from which the cluster is known to be able to recover.
+    /// Four counts, in this order: distinct node states, distinct messages, distinct histories, and
+    /// cached states that passed the recovery check.
     pub sizes: [u64; 4],
     /// The counterexample, if the search found a property violation.
     pub broken: Option<Broken>,
@@ -451,9 +451,9 @@ impl<'a> Worker<'a> {
     }
 }
 
-/// The sum of the hashes of a state's nodes and messages, with one sum per permutation of the node
-/// IDs. A sum can be updated incrementally: to hash a successor state, subtract the hashes of the
-/// parts that the step removed, and add those of the new parts.
+/// For each permutation of the node IDs, the sum of a state's node hashes and message hashes. Using
+/// a sum makes a successor state cheap to hash: subtract the hash of each part that the step
+/// removed, and add the hash of each part that it created.
 type Sums = Vec<u128>;
 
 impl Cache<'_> {

@@ -23,8 +23,8 @@ pub(super) struct Setup {
     pub absent: &'static [u8],
     /// The nodes that may crash or take a snapshot.
     pub disturbed: &'static [u8],
-    /// The nodes on which work outside the lock, such as a write, completes in a separate step, so
-    /// that other events can happen in the meantime.
+    /// The nodes with slow background work. On these nodes, a job such as a disk write completes in
+    /// a separate step, so other events can happen while the job is in progress.
     pub slow: &'static [u8],
     /// Whether applied entries are evicted from memory, and must be read back from disk.
     pub log_on_disk: bool,
@@ -62,8 +62,8 @@ impl Setup {
         !self.moments.is_empty()
     }
 
-    /// The time after `ticks` clock ticks: the nodes' start time ([`NOW`]), plus ten seconds, plus
-    /// the offset that `moments` lists for this tick. If `moments` is empty, time stays at `NOW`.
+    /// The time after `ticks` clock ticks: [`NOW`] plus ten seconds plus `moments[ticks]`
+    /// milliseconds. If `moments` is empty, the time is always `NOW`, when the nodes start.
     pub fn time(&self, ticks: u8) -> Time {
         let moment = self.moments.get(usize::from(ticks));
         moment.map_or(NOW, |millis| NOW + Duration::from_millis(10_000 + millis))

@@ -22,9 +22,9 @@ fn is_unchanged(old: &Raft, new: &Raft) -> bool {
 
 /// Whether the node is the leader, or has recently heard from a leader that it believes is alive.
 ///
-/// Contact counts as recent only at the time `NOW`, where the simulated clock normally stands
-/// still. A later time simulates a long silence, so the result is then false, even for a leader. In
-/// searches with an advancing clock, every time is later than `NOW`.
+/// The simulated clock normally stands still at `NOW`, and a later `now` simulates a long silence.
+/// So the result is false for any later time, even on a leader. Searches with an advancing clock
+/// start after `NOW`, so there the result is always false.
 fn has_leader(raft: &Raft, now: Time) -> bool {
     now == NOW && raft.leader().is_some() && !raft.leader_has_ended()
 }
@@ -86,8 +86,8 @@ fn resets_timeout(raft: &Raft, now: Time) -> Result<(), String> {
     )
 }
 
-/// Checks that the leader advances a follower's match index and last acknowledged heartbeat round
-/// no further than the values in the follower's `reply`.
+/// Checks that the leader does not credit a follower with more than its `reply` acknowledges. This
+/// applies to both the follower's match index and its last acknowledged heartbeat round.
 fn counts_reply(old: &Raft, new: &Raft, reply: &Message) -> Result<(), String> {
     let (round, matched) = match *reply.body.inner() {
         Body::AppendReply {

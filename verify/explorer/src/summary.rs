@@ -64,7 +64,7 @@ pub struct MessageSummary {
     pub asks_to_read: bool,
     /// The candidate for which the sender has voted, if the message grants or requests a vote.
     pub vote: Option<NodeId>,
-    /// If the message is a reply, the role that its receiver had when it sent the request.
+    /// For a reply, the role that the requesting node had when it sent the request.
     pub answers: Option<RoleKind>,
     /// Whether the message refuses a vote, or tells a leader that its term is stale.
     pub refuses: bool,
@@ -177,9 +177,11 @@ impl MessageSummary {
         }
     }
 
-    /// Whether the search delivers this message only if `Order::noise` is set. That applies to
-    /// refusals, and to messages with a stale term. The term is not checked for an `Introduction`,
-    /// which has no real term, or for a reply if `Order::late_answers` is set.
+    /// Whether this message is a refusal or has a stale term. The search delivers such messages
+    /// only if `Order::noise` is set.
+    ///
+    /// Two kinds of message never count as stale: an `Introduction` that the receiver can use (it
+    /// has no real term), and any reply when `Order::late_answers` is set.
     pub fn is_noise(&self, receiver: &NodeSummary, order: &Order) -> bool {
         let late = order.late_answers && self.answers.is_some();
         self.refuses || self.message.term < receiver.term && !late && !self.registers(receiver)

@@ -1,10 +1,10 @@
-//! Rejects values whose state hash (*fingerprint*) could equal that of a different state.
+//! Guards against field types that could give two different states the same hash (*fingerprint*).
 //!
-//! The hasher sees only primitive values, so it could make two mistakes. It could take a list of
-//! node IDs for a set, and ignore the list's order. It could also take a new `i64` field for a node
-//! ID, and change it when it permutes the node IDs. Either mistake would merge different states and
-//! silently leave the search incomplete. This module detects both cases in the derived `Debug`
-//! output, which shows the types even of private fields.
+//! The hasher sees only primitive values, so it could make two mistakes. It could treat a list of
+//! node IDs as a set, and ignore the list's order. It could also treat an unrelated `i64` field as
+//! a node ID, and permute that field along with the real IDs. Either mistake would merge different
+//! states and silently leave the search incomplete. This module detects both cases in the derived
+//! `Debug` output, which shows the types even of private fields.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -14,12 +14,13 @@ use super::Recording;
 /// The prefix of a node ID in `Debug` output.
 const NODE_ID: &str = "NodeId(";
 
-/// The element types that are exempt from the check on lists. Both describe queued disk reads.
+/// The two types of queued disk read. `assert_unambiguous` accepts lists of these types as an
+/// exception.
 ///
-/// A list whose elements start with a node ID is normally rejected, because the state hash could
-/// ignore its order. The hash does preserve the order of `OutgoingChunk`s, and of up to two
-/// `EntriesToRead`. With three or more `EntriesToRead`, it ignores the order of all but the last,
-/// which is a known limitation.
+/// It normally rejects a list whose elements start with a node ID, because the state hash could
+/// ignore the list's order. A list of `OutgoingChunk` is always hashed in order, and so is a list
+/// of up to two `EntriesToRead`. A longer list of `EntriesToRead` is a known limitation: reordering
+/// the elements before the last one does not change the hash.
 const QUEUED_WORK: [&str; 2] = ["EntriesToRead ", "OutgoingChunk "];
 
 /// Panics if the state hash would mistake a list in `value` for a set, or a number for a node ID.

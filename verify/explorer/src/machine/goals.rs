@@ -6,8 +6,8 @@ use biglock::raft::{AppendResult, Body, Raft, Role, RoleKind};
 use super::{Machine, Step};
 
 impl Step<'_> {
-    /// Compares the node with its `old` state to detect situations that a search may be required to
-    /// reach, such as a deposed leader. Adds their names to `self.reached`.
+    /// Detects reachability goals, such as a deposed leader, by comparing the node with its `old`
+    /// state. Adds the goals' names to `self.reached`.
     pub(super) fn compare(&mut self, old: &Machine, received: Option<&Body>) {
         let new = &self.machine;
         let (was, is) = (&old.raft, &new.raft);
@@ -96,8 +96,8 @@ impl Step<'_> {
         }
     }
 
-    /// Detects situations that a search may be required to reach, and that depend only on `message`
-    /// and the state in which it finds the node. Adds their names to `self.reached`.
+    /// Detects the reachability goals that depend only on `message` and the node's state before the
+    /// message arrived. Adds the goals' names to `self.reached`.
     pub(super) fn note_arrival(&mut self, message: &Message) {
         let (was, reached) = (self.old, &mut self.reached);
         match *message.body.inner() {

@@ -77,8 +77,9 @@ impl Machine {
                 .extend(entries.map(|(index, entry)| (index, entry.clone())));
             let kept = batch.keep_from.unwrap_or(u64::MAX)..=snapshot.last.index;
             host.kept.retain(|index, _| kept.contains(index));
-            // Check that the retained entries are committed ones. By the log matching property,
-            // they are if they lead without a gap to the snapshot's last included entry.
+            // The retained entries must be committed. Check that they have no gap and end with the
+            // snapshot's last included entry. That entry is committed, so by the log matching
+            // property the earlier entries are committed too.
             let term = host.kept.get(kept.end()).map(|entry| entry.term);
             let matches = kept.is_empty() || term == Some(snapshot.last.term);
             if !matches || kept.count() != host.kept.len() {
@@ -256,9 +257,9 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Fails if the node writes a chunk of a received snapshot while it already has, or is saving,
-    /// a snapshot at the same log position `last`. Storage identifies snapshots only by position,
-    /// so it could mix up the two, and their bytes may differ.
+    /// Checks that an incoming snapshot, which ends at log position `last`, does not collide with a
+    /// snapshot that the node already has or is saving. Storage identifies snapshots only by
+    /// position, so it could mix up two snapshots with the same position but different bytes.
     fn check_no_collision(&mut self, last: Position) -> Result<(), String> {
         let saving = self.host().saving.as_ref().map(|(head, _)| head.last);
         let latest = self.machine.raft.snapshot().map(|latest| latest.last);

@@ -54,10 +54,10 @@ struct Case {
     nodes: usize,
     voters: usize,
     opening: &'static [&'static [Move]],
-    /// The indexes of the nodes that take no steps in the search itself. They still take part in
-    /// the check that the cluster can recover from each state. Listing a new node here keeps the
-    /// search small, because its steps to catch up from an empty log would multiply the number of
-    /// states.
+    /// The indexes of the nodes that stay idle during the search. They run only in the script
+    /// before the search, and in the check that the cluster can recover from each state. List a
+    /// newly added node here to keep the search small: exploring how that node catches up from an
+    /// empty log would multiply the number of states.
     absent: &'static [u8],
     bounds: Bounds,
     changes: fn() -> Vec<Change>,

@@ -48,8 +48,8 @@ const FOUND: &[Move] = &[
 ];
 /// An entry is committed without the third node.
 const COMMIT: &[Move] = &[On(0, Propose), WITHOUT_THIRD];
-/// The leader takes a snapshot. It keeps the entries since its previous snapshot on disk if a
-/// lagging follower still needs them.
+/// The leader takes a snapshot. The entries since its previous snapshot stay on disk if a lagging
+/// follower still needs them.
 const COMPACT: &[Move] = &[On(0, Snapshot)];
 /// The leader sends heartbeats. The heartbeat to the third node stays in transit.
 const HEARTBEAT: &[Move] = &[On(0, Beat), WITHOUT_THIRD];

@@ -1,13 +1,12 @@
-//! The sets of nodes that must make progress while all other nodes stay down.
+//! Computes which sets of nodes (*survivors*) must make progress while all other nodes stay down.
 //!
-//! Such a set of *survivors* must be a majority of:
-//! - the last committed membership, and
-//! - every later membership in the log of a survivor that has all committed entries. Such a
-//!   survivor might be the only electable node, and it counts votes by the membership in its own
-//!   log.
+//! The survivors must form a majority of the last committed membership. A survivor may also have
+//! newer, uncommitted memberships in its log. If that node has all committed entries, it might be
+//! the only electable node, and it counts votes according to its own log. The survivors must then
+//! form a majority of each of those newer memberships too.
 //!
 //! An entry counts as committed if any node has ever committed it. A node that has lost its data
-//! directory counts towards no majority.
+//! directory never counts towards a majority.
 
 use biglock::raft::{NodeId, Payload, Position};
 
@@ -47,8 +46,8 @@ pub(super) fn sets(cache: &Cache<'_>, state: &State) -> Vec<NodeSet> {
     let committed_term = |index: u64| Some(committed.get(index as usize - 1)?.entry.0);
 
     let (mut since, mut last_committed) = (0, NodeSet::first(order.voters));
-    // The uncommitted memberships in the logs of nodes that have all committed entries. Each
-    // element is (index of the node, voters of the membership).
+    // Collect the uncommitted memberships, as (index of the node that has the entry, voters).
+    // Consider only nodes whose log contains every committed entry.
     let mut later = Vec::new();
     for (nth, &node) in state.nodes[..order.nodes].iter().enumerate() {
         let node = &cache.node(node).value;
