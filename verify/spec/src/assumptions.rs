@@ -79,8 +79,8 @@ impl Cluster {
         let earlier = log.before.index < election.log.before.index
             && log.last().index >= election.log.before.index;
         if unknown || earlier {
-            // Merge `log` into what is known of this leader's log. Here, either nothing is known
-            // yet or `log` starts earlier, so begin with `log` and append any later known entries.
+            // Either nothing is known about this leader's log yet, or `log` starts before the known
+            // part. So use `log` as the base, and append the known entries that come after it.
             let rest = std::mem::replace(&mut election.log, log.clone());
             for end in rest.ends {
                 if end > election.log.last() {

@@ -38,11 +38,12 @@ impl Step<'_> {
             ));
         }
         // A candidate may request votes before its new term and vote are durable, but only if it
-        // cannot lose the log that the requests advertise. A crash would put the node back in its
-        // old term, so there are two conditions:
-        // - The log, the old term and the old vote are durable.
-        // - The last entry is from the old term, so that no leader of that term or an earlier one
-        //   can truncate the log after the restart.
+        // cannot lose the log that the requests advertise. So its log, old term and old vote must
+        // already be durable.
+        //
+        // Its last entry must also be from the old term. A crash would put the node back in that
+        // term, and this condition ensures that no leader of that term or an earlier one can then
+        // truncate the log.
         let is_durable = self.node.durable == (self.node.term, self.node.vote)
             && self.node.log_durable >= last.index;
         if is_durable && last.index > 0 && last.term == self.node.term {

@@ -67,8 +67,8 @@ pub enum Input<'a> {
 }
 
 impl Proposal {
-    /// Returns every identifier that matches this entry: its position, and its command if it has
-    /// one.
+    /// Returns the `Proposal` values that could refer to this entry: one with the entry's position
+    /// and, for a command entry, one with the command.
     fn of(index: u64, entry: &Entry) -> impl Iterator<Item = Proposal> {
         let term = entry.term;
         let command = match &entry.payload {
@@ -257,9 +257,9 @@ pub fn check_foreign_message(old: &Raft, new: &Raft, message: &Message) -> Resul
         let log = (raft.before(), raft.log().last(), raft.latest_write());
         (log, raft.leader(), raft.election_deadline())
     };
-    // An `Introduction` announces the ID of its sender's data directory. A leader may store that ID
-    // even if the sender is in another cluster, so allow the leader's state (`role`) to change. The
-    // real member that shares the sender's node ID later corrects the stored ID.
+    // An `Introduction` is the one foreign message that may have an effect. It identifies the
+    // sender's data directory, and a leader may record that directory in its `role` state,
+    // mistaking the sender for one of its own members. The real member later corrects the record.
     let introduces = matches!(message.body, Body::Introduction(_));
     if state(old) == state(new) && (introduces || old.role() == new.role()) {
         return Ok(());

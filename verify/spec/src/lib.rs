@@ -114,15 +114,15 @@ struct Node {
     log_durable: u64,
     /// The node's voter sets, each with the log index where it takes effect. The last is current.
     members: Vec<(u64, Vec<NodeId>)>,
-    /// The lowest log index for which this node has ever known the voters, or `u64::MAX` if there
-    /// is none. A node that joined an existing cluster does not know the voters at earlier indexes.
+    /// The log index from which this node knows who the voters are, or `u64::MAX` if it does not
+    /// know them yet. A node that joined an existing cluster does not know the earlier voters.
     /// Compaction does not raise this index, because a crash can take the node back to an older
     /// snapshot.
     voters_since: u64,
     stopped: bool,
-    /// True if the node is known to run with leader leases disabled. A follower that grants a lease
-    /// promises not to vote for a while, even across a restart. This node would not keep that
-    /// promise after a restart, so it must never grant a lease.
+    /// True if the node is known to run with leader leases disabled, in which case it must never
+    /// grant a lease. Granting a lease is a promise not to vote for a while, and a node with leases
+    /// disabled would forget that promise when it restarts.
     forgets_promises: bool,
 }
 
@@ -170,7 +170,8 @@ struct Election {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Cluster {
     nodes: BTreeMap<NodeId, Node>,
-    /// The terms that some node may have sent in a message, and that other nodes may thus adopt.
+    /// The terms that may have appeared in a message. A node is allowed to adopt any of these
+    /// terms.
     terms: BTreeSet<Term>,
     /// For each term and candidate, the last log position that its vote requests advertise.
     requests: BTreeMap<(Term, NodeId), Position>,
@@ -183,8 +184,8 @@ pub struct Cluster {
     named: BTreeMap<Position, Vec<NodeId>>,
     /// The cluster's initial voters, if a node was seen to start with them.
     founders: Option<Vec<NodeId>>,
-    /// For each term and node, the highest index up to which the node's durable log matched the
-    /// leader's log during that term. The node may acknowledge entries up to this index.
+    /// Maps (term, node) to the highest index that the node may acknowledge in that term. Up to
+    /// this index, the node's durable log matched the log of that term's leader.
     acked: BTreeMap<(Term, NodeId), u64>,
     /// The entries that at least one node knows to be committed.
     committed: Log,
@@ -193,9 +194,9 @@ pub struct Cluster {
     /// The gaps in each node's trace, as (first term, last term). The last term is `None` until the
     /// trace resumes. The checker may assume that the node took any step during a gap.
     silent: BTreeMap<NodeId, Vec<(Term, Option<Term>)>>,
-    /// Maps (term, node) to all members that the node had in its configuration during that term. A
-    /// member's flag is true if it was a voter at any point in the term. Used to check that the
-    /// node sends messages only to valid recipients.
+    /// Maps (term, node) to every member that the node knew of during that term, and to whether
+    /// that member was ever a voter in the term. Used to check that the node sends messages only to
+    /// valid recipients.
     known_members: BTreeMap<(Term, NodeId), BTreeMap<NodeId, bool>>,
     /// Whether some nodes have no trace at all. The check may assume that they took any step.
     untraced_nodes: bool,
@@ -233,9 +234,11 @@ impl Cluster {
             .iter()
             .filter_map(|mark| Some((mark.at.index, mark.voters.clone()?)));
         let named: Vec<(u64, Vec<NodeId>)> = named.collect();
-        // Find the voters as of the index just before the log's first entry. Prefer the cluster's
-        // committed history (`logged`). Failing that, use the node's current voters if its log has
-        // no membership change, or else the voters that it knew before the restart (`old`).
+        // Work out who the voters were just before the first entry in the node's log. Use the first
+        // source that is available:
+        // 1. the cluster's committed history (`logged`);
+        // 2. the node's current voters, if its log contains no membership change;
+        // 3. the voters that the node knew before the restart (`old`).
         let old = self.nodes.get(&id).map(|node| &node.members);
         let old = old.and_then(|old| old.iter().rfind(|(since, _)| *since <= now.before.index));
         // A node that joined the cluster does not know who the voters were before it was added.
@@ -313,7 +316,8 @@ impl Cluster {
 
     /// Records that a node's data directory was replaced, so the node's next start is not checked
     /// against its old state. With a new directory, the node counts as a different voter and may
-    /// vote again. So its votes are forgotten, from the term of the last committed entry onwards.
+    /// vote again. The checker therefore forgets the votes that the node cast in or after the term
+    /// of the last committed entry.
     #[doc(hidden)]
     pub fn replace_folder(&mut self, id: NodeId) {
         self.nodes.remove(&id);

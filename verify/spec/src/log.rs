@@ -68,8 +68,9 @@ impl Log {
                 let at = log.ends.partition_point(|end| end.index <= index);
                 log.ends.get(at).map_or(u64::MAX, |end| end.index)
             };
-            // If both logs continue with the same term as the current entry, they match until that
-            // term ends in one of them, so skip those entries. Otherwise advance by one entry.
+            // Within a run of entries from the same term, the logs cannot differ. So if both logs
+            // continue the current entry's term, skip to the end of the shorter run. Otherwise
+            // advance by one entry.
             let next = run(self).min(run(other));
             let here = self.term_at(index);
             let whole = self.term_at(next.min(end)) == here && other.term_at(next.min(end)) == here;

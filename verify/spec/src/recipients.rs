@@ -21,8 +21,9 @@ impl Cluster {
     /// knew during the message's term.
     pub(super) fn check_recipient(&self, message: &Message) -> Result<(), Refused> {
         let Message { from, to, term, .. } = *message;
-        // Skip the check for messages that carry no term (term 0), and if the sender's members were
-        // not recorded. Trace files cannot supply the members, because they omit the learners.
+        // Skip the check if the message has no term (term 0), or if the sender's view of the
+        // membership is unknown. It is always unknown when checking trace files, because they list
+        // only voters and omit learners.
         let known = self.known_members.get(&(term, from));
         let Some(members) = known.filter(|_| term > Term(0)) else {
             return Ok(());

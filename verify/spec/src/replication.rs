@@ -166,10 +166,11 @@ impl Step<'_> {
         }
     }
 
-    /// One critical section can accept entries from a leader and then move on to a higher term. So
-    /// the node's new entries need not come from the leader of its current term. Returns the
-    /// elections of the terms that the node left in this critical section, keeping only those whose
-    /// leader's log matches `log` up to `index`.
+    /// Finds earlier leaders that could have sent `log` up to `index`, and returns their elections.
+    ///
+    /// Within one critical section, a node can accept entries and then move to a higher term. The
+    /// entries then come from the leader of an earlier term. So this function searches the terms
+    /// from the node's term before the critical section up to, but excluding, its current term.
     fn earlier<'a>(&'a self, log: &'a Log, index: u64) -> impl Iterator<Item = &'a Election> {
         let left = self.cluster.elections.range(self.since..self.node.term);
         left.map(|(_, election)| election)

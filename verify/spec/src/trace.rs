@@ -10,7 +10,8 @@
 //!
 //! Records can be missing: a killed node loses its last records, a node may have no trace file, and
 //! a node may have run before tracing was enabled. As a last resort, the check assumes that such a
-//! node took the step that another record depends on. It counts how often this happens.
+//! node took the step that another record depends on. The summary reports how many records needed
+//! such an assumption.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -30,7 +31,7 @@ pub struct Summary {
     pub records: u64,
     /// The number of records that correspond to at least one action of the specification.
     pub steps: u64,
-    /// How often each action of the specification occurred, keyed by the action's name.
+    /// How many times each action of the specification occurred, keyed by the action's name.
     pub actions: BTreeMap<String, u64>,
     /// How many times a node's trace broke off without recording a shutdown.
     pub cut_short: u64,

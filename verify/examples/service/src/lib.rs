@@ -176,8 +176,8 @@ impl Account {
         Receipt::decode(&reply).ok_or(Failed::Undecided(Undecided::Unknown))
     }
 
-    /// The latest balance that this process has seen. It may be stale, but is never older than the
-    /// result of an earlier call.
+    /// The latest balance that this process has seen. It may lag behind the cluster, but successive
+    /// calls never go back to an older balance.
     pub fn balance(&self, outside: &mut Outside) -> u64 {
         self.known
             .enter(outside, "look at the balance", |known| known.balance)

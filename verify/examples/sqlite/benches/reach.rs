@@ -1,6 +1,6 @@
 //! Measures the SQLite example's throughput, its restart time, and the memory that a follower needs
-//! to catch up. `cargo bench -- throughput` measures only the first, and `cargo bench -- size` only
-//! the other two.
+//! to catch up. Run `cargo bench -- throughput` for the throughput alone, or `cargo bench -- size`
+//! for the restart time and the memory.
 
 #[path = "../tests/processes/mod.rs"]
 mod processes;

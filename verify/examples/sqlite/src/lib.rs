@@ -1,5 +1,5 @@
-//! A list of notes in SQLite, as a state machine. A command is the text of a new note, and its
-//! reply is the number of that note.
+//! A state machine that stores a list of notes in SQLite. Each command is the text of a new note,
+//! and the reply is the number assigned to that note.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
