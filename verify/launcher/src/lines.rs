@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, after, select, unbounded};
 
-/// The unread lines of a pipe. A thread collects them, so that the writer never blocks.
+/// The unread lines of a pipe. A background thread drains the pipe, so the process that writes to
+/// it never blocks.
 pub struct Lines(Receiver<String>);
 
 impl Lines {
     pub(crate) fn of(pipe: impl Read + Send + 'static) -> io::Result<Lines> {
         let (sender, lines) = unbounded();
-        // The thread is detached, because a grandchild may keep the pipe open.
+        // Detach the reader thread. Joining it could hang, because a process spawned by the child
+        // may keep the pipe open.
         read_lines(pipe, move |line| drop(sender.send(line)))?;
         Ok(Lines(lines))
     }
@@ -40,7 +42,7 @@ impl Lines {
     /// Waits for the end of the output, and returns all unread lines.
     ///
     /// # Panics
-    /// If nothing happens for as long as `limit`.
+    /// If the pipe stays open but no line arrives within `limit`.
     pub fn rest(&self, limit: Duration) -> String {
         let mut text = String::new();
         loop {

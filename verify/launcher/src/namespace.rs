@@ -58,7 +58,8 @@ impl Namespace {
             .map_err(|why| io::Error::other(format!("cannot enter a network namespace: {why}")))
     }
 
-    /// Runs `work` in the namespace. Processes that it starts and sockets that it opens stay there.
+    /// Runs `work` with the current thread temporarily inside this namespace. Any process or socket
+    /// that `work` creates stays in the namespace afterwards.
     pub fn visit<T>(&self, work: impl FnOnce() -> T) -> io::Result<T> {
         let home = Namespace::current()?;
         self.enter()?;

@@ -8,10 +8,10 @@ use crate::children;
 use crate::lines::{Lines, read_lines};
 use crate::signal::{Signal, send_signal};
 
-/// A child. Dropping it [ends](Process::end) the process.
+/// A handle to a child process. Dropping the handle [kills](Process::end) the child.
 ///
-/// Its standard input is a pipe, so a node with `--exit-with-stdin` also ends if this program is
-/// killed.
+/// The child's standard input is a pipe, which closes if this program is killed. So a node started
+/// with `--exit-with-stdin` exits even in that case.
 pub struct Process {
     child: Child,
     /// The exit status, once the child is reaped. From then on, its PID may belong to another
@@ -36,8 +36,8 @@ impl Process {
         })
     }
 
-    /// Starts a child, and a thread that passes each line of its standard output to `on_line`. The
-    /// thread drops `on_line` as soon as that output ends.
+    /// Starts a child, and a thread that passes each line of the child's standard output to
+    /// `on_line`. The thread drops `on_line` as soon as that output ends.
     pub fn with_reader(
         command: &mut Command,
         on_line: impl FnMut(String) + Send + 'static,
@@ -48,7 +48,7 @@ impl Process {
         Ok(process)
     }
 
-    /// Starts a child. Returns it with its standard output and its standard error.
+    /// Starts a child process, and returns it together with line readers for its stdout and stderr.
     pub fn with_lines(command: &mut Command) -> io::Result<(Process, Lines, Lines)> {
         let mut process = Process::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()))?;
         let stdout = Lines::of(process.child.stdout.take().expect("a pipe"))?;
@@ -94,8 +94,9 @@ impl Process {
         status
     }
 
-    /// Closes the child's standard input, and waits for it to exit, which releases its sockets and
-    /// files. Also waits until the [reader thread](Process::with_reader) has passed on all lines.
+    /// Closes the child's standard input, and waits until the child has exited and thus released
+    /// its sockets and files. Also waits until the [reader thread](Process::with_reader) has passed
+    /// on all lines.
     pub fn wait(&mut self) -> io::Result<ExitStatus> {
         let status = self.child.wait()?;
         self.record_end(status);

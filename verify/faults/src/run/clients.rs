@@ -35,7 +35,8 @@ const LONGEST_PAUSE: u64 = 20;
 /// The longest value that a client writes, in bytes.
 const LONGEST_VALUE: usize = 30_000;
 
-/// In the history, the client that does the final reads from node `n` has the ID `READERS + n`.
+/// The base of the client IDs used for the reads at the end of the test. The history attributes the
+/// reads from node `n` to client `READERS + n`.
 const READERS: u64 = 1000;
 
 /// The client threads that generate the load. They stop when this value is dropped.
@@ -118,7 +119,8 @@ impl Load {
         Ok(())
     }
 
-    /// Begins the next round: new keys, a new history, and these servers.
+    /// Starts the next round of the test. The clients switch to fresh keys and an empty history,
+    /// and send their requests to `servers`.
     pub fn next_round(&mut self, servers: BTreeMap<NodeId, SocketAddr>) {
         let round = Round::new(self.rounds.len() as u64, servers);
         self.rounds.push(round.clone());
@@ -147,7 +149,8 @@ impl Load {
         Ok(())
     }
 
-    /// Reads all keys of all rounds from one node, for the [last check](Load::check_all).
+    /// Asks one node for every key that the test has used. The reads are added to the histories, so
+    /// that the [final check](Load::check_all) covers this node's state.
     ///
     /// # Errors
     /// If a read fails.
@@ -166,8 +169,9 @@ impl Load {
         Ok(())
     }
 
-    /// Checks all histories. If every node has been [read](Load::read_all), this also shows that
-    /// all of them have the same state, and that no acknowledged write was lost later.
+    /// Checks that each round's history is linearizable. If [`read_all`](Load::read_all) was called
+    /// for every node, this also shows that the nodes have the same state and have lost no
+    /// acknowledged write.
     ///
     /// # Errors
     /// If a history is not linearizable.
@@ -182,7 +186,8 @@ impl Load {
         *locked(&self.shared.served) = Served { since, operations };
     }
 
-    /// The clients that have not completed both a read and a write.
+    /// The clients that have yet to complete a read, a write or both, counting from the last call
+    /// of `forget_served`.
     pub fn unserved(&self) -> Vec<u64> {
         let served = locked(&self.shared.served);
         let has = |client, reads| served.operations.contains(&(client, reads));
@@ -251,8 +256,8 @@ impl Shared {
         match &result {
             Ok(reply) => history.complete(now(), id, reply.clone()),
             Err(error) if error.may_have_run() => history.unknown(id),
-            // The error promises that the command did not run, so the history must be linearizable
-            // without it.
+            // This error guarantees that the command did not run, so the history must be
+            // linearizable without the command.
             Err(_) => history.lost(id),
         }
         drop(history);

@@ -59,7 +59,8 @@ struct Node {
     /// Whether the process is allowed to exit on its own, because the test has filled its disk.
     may_end: bool,
     /// `damage` holds the bits that are currently flipped, and `damaged` names every file corrupted
-    /// since the process started. The process may exit if its error names one of those files.
+    /// since the process started. The test tolerates an exit of the process if the error message
+    /// names one of those files.
     damage: Option<Damage>,
     damaged: Vec<String>,
     /// Whether it is no longer a member.
@@ -277,7 +278,7 @@ impl Cluster {
         missing.into_iter().try_for_each(|id| self.start(id))
     }
 
-    /// Copies the data of all nodes to the directory with the logs.
+    /// Copies each node's data directory next to the test's log files, for debugging a failed run.
     pub fn keep_data(&self) {
         for (id, node) in &self.nodes {
             let mut copy = Command::new("cp");
@@ -286,15 +287,16 @@ impl Cluster {
         }
     }
 
-    /// Returns a node's disk. Set `may_end` before filling the disk, so that the test does not fail
-    /// if the node then exits.
+    /// Returns a node's disk. Pass true for `may_end` if you are going to fill the disk: the node
+    /// may then exit without failing the test.
     pub fn disk(&mut self, id: u8, may_end: bool) -> anyhow::Result<&mut Disk> {
         let node = self.nodes.get_mut(&id).context("no such node")?;
         node.may_end |= may_end;
         Ok(&mut node.disk)
     }
 
-    /// The nodes whose processes were started and not ended by this program.
+    /// The nodes that should be running: the test has started them, and has neither stopped them
+    /// nor seen them exit.
     pub fn running(&self) -> impl Iterator<Item = u8> + '_ {
         let running = self.nodes.iter().filter(|(_, node)| node.process.is_some());
         running.map(|(id, _)| *id)

@@ -15,8 +15,9 @@ use fastrand::Rng;
 /// when it reads a message's worth of data.
 const DISTANCE: usize = 50_000;
 
-/// How many bytes are saved for each flip, ending with the corrupted byte. If they differ later,
-/// the node has overwritten them, and the flip must not be undone.
+/// How many bytes are remembered for each flipped bit: the corrupted byte and the bytes just before
+/// it. `undo` compares them with the file, and skips the flip if the node has since overwritten
+/// that region.
 const CONTEXT: usize = 32;
 
 /// How long a follower must be silent before the leader stops retaining log entries for it.
@@ -32,8 +33,8 @@ struct Damaged {
     flips: Vec<Flip>,
 }
 
-/// One flipped bit. `bytes` is the corrupted content at `offset`, and `bit` is the mask that was
-/// applied to its last byte.
+/// One flipped bit. `bytes` is a copy of the file's content at `offset`, taken after the flip. The
+/// flipped bit is in the last of these bytes, and `bit` is its mask.
 struct Flip {
     offset: u64,
     bytes: [u8; CONTEXT],
@@ -41,7 +42,8 @@ struct Flip {
 }
 
 impl Damage {
-    /// Damages the log and the snapshots in a data directory. No process may write meanwhile.
+    /// Flips bits in the log and snapshot files in the data directory `folder`. The node must be
+    /// paused or stopped during this call.
     pub fn inflict(folder: &Path, rng: &mut Rng) -> anyhow::Result<Damage> {
         let mut files = Vec::new();
         for entry in fs::read_dir(folder)? {
@@ -60,7 +62,8 @@ impl Damage {
         self.0.iter().map(|file| file.name.clone()).collect()
     }
 
-    /// Restores the bits that the node has not overwritten. No process may write meanwhile.
+    /// Restores the flipped bits, except where the node has since overwritten the data. The node
+    /// must be paused or stopped during this call.
     pub fn undo(self) -> anyhow::Result<()> {
         for Damaged { file, flips, .. } in self.0 {
             for flip in flips {

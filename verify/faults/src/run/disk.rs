@@ -17,7 +17,7 @@ const SIZE: u64 = 96;
 
 /// All disks.
 pub struct Disks {
-    /// A file system in memory, for the mount points and the images.
+    /// The tmpfs directory that holds each disk's mount point and ext4 image.
     folder: PathBuf,
     /// The reason why ext4 images are unavailable, or `None` if they work.
     pub no_images: Option<String>,
@@ -26,8 +26,8 @@ pub struct Disks {
 /// The disk of one node.
 pub struct Disk {
     mount: PathBuf,
-    /// The path of the ext4 image, and a counter that names its next copy in `lose_power`. `None`
-    /// for a tmpfs disk.
+    /// The path of the ext4 image, and a counter from which `lose_power` derives a new file name
+    /// each time it copies the image. `None` for a tmpfs disk.
     image: Option<(PathBuf, u32)>,
     /// The shell process that freezes the file system during a stall. Closing its stdin ends the
     /// stall.
@@ -157,7 +157,8 @@ impl Disk {
         }
     }
 
-    /// Loses everything that was not synced, as a power failure does. No process may use the disk.
+    /// Simulates a power failure by discarding the data that has not been flushed to the disk
+    /// image. No process may be using the disk during this call.
     pub fn lose_power(&mut self) -> anyhow::Result<()> {
         let Some((image, number)) = &mut self.image else {
             return Ok(());

@@ -86,8 +86,9 @@ impl Host {
         Ok(Host { inside, cable })
     }
 
-    /// Makes `other` appear powered on or off to this host. While it is off, ARP requests for it go
-    /// unanswered, so this host's kernel queues the datagrams for it and then reports an error.
+    /// Makes the host `other` appear powered on or off to this host. A host that is off does not
+    /// answer ARP requests, so the sender's kernel queues outgoing datagrams and then reports an
+    /// error.
     pub fn set_power_of(&self, other: HostId, is_on: bool) -> anyhow::Result<()> {
         let address = format!("address replace {}/32 dev cable\n", other.ip());
         if is_on {

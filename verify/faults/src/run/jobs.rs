@@ -1,4 +1,4 @@
-//! Runs several independent tests at once, each in a process and in namespaces of its own.
+//! Runs several independent tests in parallel. Each test has its own process and Linux namespaces.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! The condition of the network: which links are cut, and what happens to datagrams on the others.
+//! The current network faults: which links are cut, and how the remaining links drop, duplicate or
+//! delay datagrams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,13 +17,14 @@ pub struct LinkFaults {
     pub lost: u8,
     /// The percentage of datagrams that are duplicated.
     pub repeated: u8,
-    /// The maximum delay in milliseconds. Each datagram gets a random delay, which reorders them.
+    /// The maximum delay in milliseconds. Each datagram gets its own random delay, so datagrams can
+    /// arrive out of order.
     pub delay_ms: u16,
 }
 
 impl LinkFaults {
-    /// Returns a random delay for each delivery of a datagram: none if it is dropped, and two if it
-    /// is duplicated.
+    /// Decides how many copies of a datagram arrive, and returns a random delay for each copy. A
+    /// dropped datagram has no copies, and a duplicated datagram has two.
     fn copies(self, rng: &mut Rng) -> impl Iterator<Item = Duration> {
         let happens = |rng: &mut Rng, percent: u8| rng.u8(..100) < percent;
         let copies = match (happens(rng, self.lost), happens(rng, self.repeated)) {
@@ -48,7 +50,8 @@ impl fmt::Display for LinkFaults {
     }
 }
 
-/// The bandwidth and delay of a throttled host. They apply to each direction of each of its links.
+/// The bandwidth and delay of a throttled host. They apply separately to every link of that host,
+/// in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Narrow {
     /// The rate, in Mbit/s.
@@ -74,7 +77,8 @@ impl fmt::Display for Narrow {
 pub struct Links {
     /// The condition of the links that are not cut.
     pub link_faults: LinkFaults,
-    /// For each fault, the links that it cuts, each in one direction.
+    /// The links that are cut, as one-way (sender, receiver) pairs, keyed by the number of the
+    /// fault that cut them.
     cut: BTreeMap<usize, BTreeSet<(HostId, HostId)>>,
     /// For each fault, the host whose links it slows down.
     narrow: BTreeMap<usize, (HostId, Narrow)>,
@@ -96,8 +100,9 @@ impl Links {
         self.narrow.insert(fault, (host, narrow));
     }
 
-    /// Queues a datagram of `length` bytes on `link`. Returns when it reaches the other end, or
-    /// `None` if the queue is full. A link that is not throttled adds no delay.
+    /// Queues a datagram of `length` bytes on `link`. Returns the time at which the datagram
+    /// reaches the other end, or `None` if the queue is full. A link that is not throttled adds no
+    /// delay.
     pub fn enqueue(&mut self, now: Time, link: (HostId, HostId), length: usize) -> Option<Time> {
         let ends = <[HostId; 2]>::from(link);
         let narrow = self.narrow.values().find(|(host, _)| ends.contains(host));
@@ -119,8 +124,9 @@ impl Links {
         self.narrow.remove(&fault);
     }
 
-    /// Returns the delay for each delivery of a datagram: none if it is dropped or the link is cut,
-    /// and two if it is duplicated.
+    /// Decides how many copies of a datagram arrive, and returns the delay of each copy. The result
+    /// is empty if the datagram is dropped or the link is cut, and has two delays if the datagram
+    /// is duplicated.
     pub fn copies(&self, from: HostId, to: HostId, rng: &mut Rng) -> Vec<Duration> {
         if [from, to].contains(&HostId::CONTROL) {
             return vec![Duration::ZERO];

@@ -22,8 +22,8 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    /// Starts a new node, and a thread that adds it to the cluster and then removes `old`. Returns
-    /// `None` if all node IDs are used up.
+    /// Starts a new node, and spawns a thread that adds the new node to the cluster and then
+    /// removes node `old`. Returns `None` if all node IDs are used up.
     pub fn start(cluster: &mut Cluster, old: u8) -> anyhow::Result<Option<Replacement>> {
         let servers = addresses(cluster.running());
         let Some(new) = cluster.add()? else {

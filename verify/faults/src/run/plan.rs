@@ -48,7 +48,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Whether a fault of this kind leaves all nodes but one healthy.
+    /// Whether a fault of this kind affects only a single node.
     fn concerns_one_node(self) -> bool {
         use Kind::{KillAll, Replace, Snapshot, Split, Transfer, Weather};
         !matches!(
@@ -116,7 +116,8 @@ impl Fault {
     }
 }
 
-/// Plans up to four faults for round `number`, using the kinds in `only`. They may overlap in time.
+/// Plans up to four faults for round `number`, choosing among the kinds in `only`. The faults may
+/// overlap in time.
 pub fn round(seed: u64, number: u64, only: &[Kind]) -> Vec<Fault> {
     let mut rng = Rng::with_seed(seed.wrapping_mul(1_000_003).wrapping_add(number));
     let allowed = FREQUENCIES.iter().filter(|(kind, _)| only.contains(kind));
@@ -141,8 +142,8 @@ pub fn round(seed: u64, number: u64, only: &[Kind]) -> Vec<Fault> {
     (0..faults).map(|_| next()).collect()
 }
 
-/// Plans a round whose faults affect only a minority of a cluster of size `nodes`. The plan is
-/// empty if `only` contains no kind of fault that is limited to one node.
+/// Plans a round whose faults affect only a minority of a cluster of size `nodes`. It chooses among
+/// the single-node fault kinds in `only`, and returns an empty plan if there are none.
 pub fn minority_round(seed: u64, number: u64, only: &[Kind], nodes: usize) -> Vec<Fault> {
     let kinds = only.iter().copied().filter(|kind| kind.concerns_one_node());
     let mut faults = round(seed, number, &kinds.collect::<Vec<Kind>>());

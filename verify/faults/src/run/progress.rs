@@ -8,7 +8,8 @@ use anyhow::bail;
 use super::rounds::Run;
 
 /// The time limit for every client to complete a read and a write, and for the healthy nodes to
-/// catch up. It allows for a client first timing out on a faulty node.
+/// catch up. The limit is long enough for a client to time out on a faulty node and then try a
+/// healthy one.
 const LIMIT: Duration = Duration::from_secs(15);
 
 /// How many times in a row every client must complete a read and a write.
@@ -51,8 +52,8 @@ impl Run {
         Ok(())
     }
 
-    /// Polls until `missing`, which describes the unmet condition, returns `None`. Returns how long
-    /// that took, or fails after `LIMIT`.
+    /// Polls `missing` until it returns `None`, and returns the elapsed time. Until then, `missing`
+    /// returns a description of the unmet condition. Fails after `LIMIT`.
     fn wait_for(&mut self, missing: impl Fn(&Run) -> Option<String>) -> anyhow::Result<Duration> {
         let begin = self.clock.now();
         loop {

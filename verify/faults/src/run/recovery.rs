@@ -9,18 +9,19 @@ use biglock::NodeId;
 use super::cluster::leader;
 use super::rounds::Run;
 
-/// How long the cluster may take until all nodes follow one leader and have caught up, once all
-/// faults have ended.
+/// The time limit for recovery after the last fault has ended. Within it, all nodes must agree on a
+/// leader and catch up.
 const RECOVERY: Duration = Duration::from_secs(30);
 
 /// The interval at which a cluster that recovers is polled.
 const POLL: Duration = Duration::from_millis(100);
 
 impl Run {
-    /// Waits until all nodes run, follow one leader and have caught up, and a write succeeds.
+    /// Waits for the cluster to recover after the faults have ended. Every node must be running,
+    /// follow the same leader and catch up, and a write must succeed.
     ///
     /// # Errors
-    /// If this takes too long, although there are no more faults.
+    /// If the cluster does not recover in time.
     pub fn recover(&mut self) -> anyhow::Result<()> {
         for request in self.requests.drain(..) {
             let _ = request.join();

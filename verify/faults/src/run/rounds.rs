@@ -57,7 +57,8 @@ pub struct Run {
     disturbed: BTreeMap<usize, Vec<u8>>,
     /// A member that is being replaced.
     pub(super) replacement: Option<Replacement>,
-    /// The threads that send snapshot and leadership transfer requests, whose results are ignored.
+    /// The threads that ask nodes to take a snapshot or transfer leadership. The test ignores
+    /// whether these requests succeed.
     pub(super) requests: Vec<JoinHandle<()>>,
     seed: u64,
     only: Vec<Kind>,
@@ -107,8 +108,9 @@ impl Run {
         }
         let [one, two] = HostId::CLIENTS;
         let hosts = vec![cluster.connect(one)?, cluster.connect(two)?];
-        // Move this thread to the control host, because it also sends requests to the nodes.
-        // Threads that it starts later inherit the namespace.
+        // This thread also sends requests to the nodes, so move it into the network namespace of
+        // the control host, whose links have no faults. Threads spawned later inherit the
+        // namespace.
         cluster.connect(HostId::CONTROL)?.enter()?;
         let mut load = Load::new(servers(cluster.running()));
         load.start(args.clients, hosts, seed)?;
@@ -168,8 +170,8 @@ impl Run {
         Ok(())
     }
 
-    /// Disturbs the cluster for some seconds, with these kinds of faults, and waits until it has
-    /// recovered.
+    /// Runs one round: injects faults of the given `kinds` for a few seconds, and then waits for
+    /// the cluster to recover.
     pub fn round(&mut self, number: u64, kinds: &[Kind]) -> anyhow::Result<()> {
         self.carry_out(plan::round(self.seed, number, kinds), Run::disturb)
     }
@@ -220,7 +222,8 @@ impl Run {
         Ok(())
     }
 
-    /// Begins all faults, and ends them only after the other nodes have shown progress.
+    /// Injects `faults` into a minority of the nodes, and keeps the faults active until the healthy
+    /// majority has shown that it can serve the clients.
     fn disturb_minority(&mut self, faults: &[Fault]) -> anyhow::Result<()> {
         let numbered: Vec<(&Fault, usize)> = faults.iter().zip(self.faults..).collect();
         self.faults += faults.len();
@@ -233,8 +236,8 @@ impl Run {
                 healthy.remove(&victim);
             }
         }
-        // There is no bound on the time to catch up from a leader with throttled links, so check
-        // only that the clients are served.
+        // If the leader's links are throttled, even healthy followers can take arbitrarily long to
+        // catch up. So with a throttling fault, check only that the clients are served.
         if faults.iter().any(|fault| fault.kind == Kind::Narrow) {
             healthy.clear();
         }
@@ -357,8 +360,9 @@ impl Run {
         Ok(Some(victim))
     }
 
-    /// Corrupts the files of `victim`, and tries to make it read them: `victim` becomes the leader,
-    /// and `reader` falls so far behind that it needs a snapshot. Other faults may prevent this.
+    /// Corrupts the files of node `victim`, and tries to make that node read the corrupt data. To
+    /// do so, it lets node `reader` fall behind and makes `victim` the leader, which must then send
+    /// its snapshot to `reader`. Other active faults may prevent this.
     fn damage(&mut self, victim: u8, reader: Option<u8>, seed: u64) -> anyhow::Result<()> {
         reader.map_or(Ok(()), |id| self.cluster.kill(id))?;
         self.wait(UNTIL_FORGOTTEN)?;
@@ -367,7 +371,8 @@ impl Run {
         // Restart the victim, so that the compacted entries are available only from its snapshot.
         self.cluster.kill(victim)?;
         self.cluster.start(victim)?;
-        // Corrupt the files only if the node answers. Otherwise it may still be loading them.
+        // Corrupt the files only if the node answers a request. A node that does not answer may
+        // still be starting up and loading those files.
         let has_started = kv.client().snapshot(victim.into()).is_ok();
         let _ = kv.client().transfer_leadership(victim.into());
         if has_started {
@@ -423,7 +428,7 @@ impl Run {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends a request that may fail, in a thread of its own.
+    /// Runs `request` with a new client on a background thread. The request is allowed to fail.
     fn spawn_request(
         &mut self,
         request: impl FnOnce(&mut KvClient) + Send + 'static,
@@ -466,7 +471,8 @@ impl Run {
         Ok(())
     }
 
-    /// Ends everything, and prints the result. Keeps logs and data if the test has failed.
+    /// Shuts down the clients and the cluster, and prints the result. Keeps the nodes' logs and
+    /// data if the test has failed.
     pub fn end(self, result: anyhow::Result<()>) -> anyhow::Result<()> {
         let counts = self.load.counts();
         let (faults, logs) = (self.faults, self.logs.clone());

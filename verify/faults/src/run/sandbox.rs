@@ -1,5 +1,5 @@
 //! Re-executes this program in new Linux namespaces. Its mounts and network changes are then
-//! invisible outside, and the kernel cleans them up however the program exits.
+//! invisible outside, and the kernel cleans them up no matter how the program exits.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -15,7 +15,8 @@ const TOOLS: [(&str, &str); 4] = [
     ("ip", "iproute2"),
 ];
 
-/// Replaces this process by the same program in new namespaces. Returns only with an error.
+/// Re-executes this program in new Linux namespaces, replacing the current process. Returns only if
+/// that fails.
 pub fn enter() -> anyhow::Result<()> {
     let missing = TOOLS.iter().filter(|(tool, _)| !starts(tool));
     let missing: Vec<String> = missing
@@ -53,7 +54,8 @@ pub fn enter() -> anyhow::Result<()> {
 
 fn starts(tool: &str) -> bool {
     let mut command = Command::new(tool);
-    // `ip` rejects `--version`, but the exit status does not matter, only that the tool starts.
+    // Only check that the tool can be started. Ignore its exit status, because `ip` rejects
+    // `--version`.
     command.arg("--version");
     command.stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok()

@@ -28,7 +28,7 @@ use super::links::Links;
 /// How often the relay thread checks for new hosts and for shutdown.
 const LONGEST_WAIT: Duration = Duration::from_millis(20);
 
-/// The relay closes the socket for a client's address after it has been idle for this long.
+/// How long the relay keeps an idle socket that is bound to a client's address.
 const IDLE: Duration = Duration::from_secs(20);
 
 /// A handle to the relay thread. Dropping it stops the thread.
@@ -126,8 +126,8 @@ impl Carrier {
         }
     }
 
-    /// Adds a host, and opens the relay sockets for both directions between its node and every
-    /// other host's node.
+    /// Adds a host to the relay. For each existing host, opens two sockets, so that the nodes on
+    /// the two hosts can send to each other.
     fn connect(&mut self, id: HostId, cable: Namespace) -> anyhow::Result<()> {
         let others: Vec<HostId> = self.cables.keys().copied().collect();
         self.cables.insert(id, cable);
@@ -156,7 +156,8 @@ impl Carrier {
         Ok(())
     }
 
-    /// Waits for a datagram to arrive or to become due. Returns the ports that have received one.
+    /// Waits until a socket is readable or a delayed datagram is due for delivery. Returns the
+    /// ports whose sockets are readable.
     fn wait(&mut self) -> anyhow::Result<Vec<PortId>> {
         let now = self.clock.now();
         let due = self.on_the_way.peek();
@@ -175,7 +176,8 @@ impl Carrier {
         Ok(ready.map(|(_, id)| *id).collect())
     }
 
-    /// Receives what the hosts have sent, and decides when each datagram arrives.
+    /// Reads the datagrams from the `ready` ports, applies the link faults, and schedules the
+    /// deliveries.
     fn collect(&mut self, ready: &[PortId]) {
         let now = self.clock.now();
         for id @ (_, to) in ready {
