@@ -472,8 +472,9 @@ impl Cluster {
         self.with_raft(id, |raft, at| raft.process_ended(at, check))
     }
 
-    /// Runs one critical section on one server, and then the work of its threads: write, send, and
-    /// count the votes if they are decided.
+    /// Runs `section` as one critical section on server `id`. Then does the work of the server's
+    /// threads: writes to disk, applies entries, sends messages, and counts the votes of a decided
+    /// election.
     fn step(&mut self, id: u64, section: impl FnOnce(&mut Server, Time)) {
         let server = self.servers.get_mut(&id).expect("the server exists");
         let before = server.raft.before();

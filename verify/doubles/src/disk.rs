@@ -75,7 +75,7 @@ impl State {
                 .all(|file| self.files[*file] == other.files[*file])
     }
 
-    /// The written bytes that the next fsync may have to wait for.
+    /// The number of bytes written but not yet fsynced. The next fsync may have to flush them all.
     pub fn unsynced_bytes(&self) -> usize {
         let length = |change: &Change| match change {
             Change::Write { data, .. } => data.len(),
@@ -89,8 +89,9 @@ impl State {
         self.files.iter().map(|file| file.len()).sum()
     }
 
-    /// The state if the process was killed in its latest write, just after the first sector. All
-    /// earlier changes are still in the page cache. `None` if there is no such write to tear.
+    /// Returns the state that results if a kill interrupts the latest write after its first sector.
+    /// All earlier changes are still in the page cache. Returns `None` unless the latest pending
+    /// change is a write that spans several sectors.
     pub fn killed_in_write(&self) -> Option<State> {
         let mut torn = self.clone();
         let Change::Write { file, offset, data } = torn.pending.last_mut()? else {
@@ -176,7 +177,8 @@ struct Disk {
     state: State,
     /// The state before each fsync. `None` until `FakeDisk::take_tape` starts the recording.
     tape: Option<Vec<State>>,
-    /// Each state in which a kill could leave the directory, during `FakeDisk::states_during`.
+    /// While `FakeDisk::states_during` runs, this collects every state in which killing the process
+    /// could leave the directory.
     steps: Option<Vec<State>>,
     /// Whether the latest file operation was a directory fsync that failed.
     skips_step: bool,
@@ -277,7 +279,8 @@ impl FakeDisk {
         self.disk().state.clone()
     }
 
-    /// The states before each fsync since the last call. The first call starts the recording.
+    /// Returns the disk states recorded since the previous call of this method, one from just
+    /// before each fsync. The first call starts the recording.
     pub fn take_tape(&self) -> Vec<State> {
         self.disk().tape.replace(Vec::new()).unwrap_or_default()
     }
@@ -476,9 +479,10 @@ impl Write for Open {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let data = &data[..data.len().min(fitting)];
-        // Also record a torn write. A real kill tears a write only at a page boundary, but almost
-        // any write could cross one if the earlier data had a different length. The exception is a
-        // small write at the start of a file.
+        // Also record the state in which a kill has left this write half done. A real kill tears a
+        // write only at a page boundary, but we tear it wherever it lies, because different earlier
+        // data could have shifted it across a boundary. Only a small write at offset 0 can never
+        // cross one.
         if let Some(steps) = disk
             .steps
             .as_mut()

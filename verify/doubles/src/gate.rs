@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use crate::steps::Hold;
 
-/// A gate opens after this time, so that a failed test can drop its nodes.
+/// A gate opens by itself once a thread has waited this long. Otherwise a failed test could hang
+/// while it drops a node whose thread is still blocked.
 const LIMIT: Duration = Duration::from_secs(20);
 
 /// Creates a closed gate. The test keeps the `Opener`, and the threads to block wait at the `Gate`.

@@ -34,7 +34,8 @@ pub fn tick(node: &Node, millis: u64) {
 /// Waits until all of the node's threads are idle. A message in transit may still wake them later.
 ///
 /// # Panics
-/// If a thread stays busy, or blocks elsewhere than at a gate.
+/// If a thread is still busy after 60 seconds. A thread that the test has blocked counts as busy,
+/// unless it waits at a `Gate` (this crate's primitive for pausing a thread).
 pub fn settle(node: &Node) {
     let busy = Steps::of(node).map_or(Vec::new(), |steps| steps.await_rest(LIMIT));
     assert!(
@@ -46,7 +47,8 @@ pub fn settle(node: &Node) {
 /// Waits until all nodes of a cluster are idle, and every message sent has been handled.
 ///
 /// # Panics
-/// As [`settle`], and if a message was lost since the nodes started.
+/// In the same cases as [`settle`]. Also panics if any message has been lost since the nodes
+/// started, because the counts of sent and received messages then never match.
 pub fn settle_cluster<'a>(nodes: impl IntoIterator<Item = &'a Node>) {
     let nodes = Vec::from_iter(nodes);
     let pause = Duration::from_millis(1);
@@ -55,8 +57,9 @@ pub fn settle_cluster<'a>(nodes: impl IntoIterator<Item = &'a Node>) {
         // message was in transit during the checks in between.
         let received = nodes.iter().map(|node| node.metrics().messages_received);
         let received: u64 = received.sum();
-        // A transport's receiving thread, which `settle` does not see, may be writing the term and
-        // vote. Its replies are counted as sent only after that write, so wait for it too.
+        // A transport's receiving thread may still be writing the term and vote, and `settle` does
+        // not track that thread. Replies count as sent only after the write, so also require that
+        // each node's state is durable.
         let is_written = nodes.iter().all(|node| is_durable(node));
         nodes.iter().for_each(|node| settle(node));
         let sent = nodes.iter().map(|node| node.metrics().messages_sent);

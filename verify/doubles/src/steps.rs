@@ -11,7 +11,8 @@ use biglock::Node;
 use biglock::lock::{Activity, Observer, Step};
 use biglock::node::NodeState;
 
-/// Every node has the `THREADS`. A node that stores snapshots in files also has the `FILE_THREADS`.
+/// The names of the threads that every node runs. A node that stores snapshots in files also runs
+/// those in `FILE_THREADS`.
 const THREADS: [&str; 4] = ["election", "leader", "disk", "apply"];
 const FILE_THREADS: [&str; 2] = ["snapshot", "transfer"];
 
@@ -19,8 +20,8 @@ const FILE_THREADS: [&str; 2] = ["snapshot", "transfer"];
 static OBSERVERS: Mutex<Vec<(usize, Weak<Steps>)>> = Mutex::new(Vec::new());
 
 thread_local! {
-    /// The node and name of the current thread. Set when one of a node's own threads is first
-    /// observed.
+    /// The current thread's name and the node that owns it. Set when the thread is first observed,
+    /// and only if it is one of a node's own threads.
     static OWN: OnceCell<OwnThread> = const { OnceCell::new() };
 }
 

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use biglock::raft::Identity;
 use biglock::{Batch, LogReader, Outside, SnapshotStore, Storage, StorageError, Stored};
 
-/// An in-memory storage that outlives its node, because clones share the contents.
+/// An in-memory storage whose clones share their contents, so the data can outlive a node.
 ///
-/// `is_instant` returns false, so writes go through the node's disk thread. `identity` returns the
-/// identity in the contents, if any.
+/// `is_instant` returns false, so writes go through the node's disk thread. The storage never
+/// generates an identity; it only reports `Stored::identity`, if that is set.
 #[derive(Clone, Debug, Default)]
 pub struct SharedStorage(Arc<Mutex<Stored>>);
 
@@ -67,7 +67,8 @@ impl HookedStorage {
         }
     }
 
-    /// Forwards only the required methods, `load` and `write`. The others have their defaults.
+    /// Creates a wrapper that forwards only the required methods, `load` and `write`. The optional
+    /// methods behave like the `Storage` trait's default implementations.
     pub fn basic(inner: impl Storage + 'static) -> HookedStorage {
         HookedStorage {
             is_instant: false,
