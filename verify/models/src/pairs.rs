@@ -86,9 +86,11 @@ macro_rules! model {
     };
 }
 
-/// Defines the three models that together cover all pairs from a starting state: the main calls,
-/// the remaining calls, and two events. The first list gives each model's `Size`. The goals after
-/// `+` can only be reached by a call, so the model with two events omits them.
+/// Defines three models that together cover all pairs from a starting state: one for the main
+/// calls, one for the remaining calls, and one for pairs of events.
+///
+/// The first list gives each model's `Size`, and the second gives their reachability goals. Goals
+/// listed after `+` need an API call, so they do not apply to the model for pairs of events.
 #[rustfmt::skip]
 macro_rules! state {
     ($name:literal, $state:ident, [$calls:ident, $forms:ident, $events:ident], $text:literal,

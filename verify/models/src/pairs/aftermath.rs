@@ -98,8 +98,9 @@ pub(super) fn check(
 impl Aftermath<'_> {
     /// Runs the cluster until `done` holds, or panics with `failure` after `TIMEOUT`.
     ///
-    /// Time advances by at most one heartbeat interval per step, and also lands exactly on each
-    /// multiple of the node's election timeout. Callers can thus assert how long they waited.
+    /// The clock advances by at most one heartbeat interval per step, and never skips over a
+    /// multiple of the node's election timeout. An API call that times out can therefore assert
+    /// exactly how long it waited.
     fn run_until(&mut self, failure: &str, mut done: impl FnMut(&mut Self) -> bool) {
         let timeout = self.scene.member.host.election_timeout().as_nanos();
         let deadline = self.scene.member.now() + TIMEOUT;
@@ -119,8 +120,8 @@ impl Aftermath<'_> {
     /// Runs the cluster until it is idle, without advancing time.
     ///
     /// If a disk read is stalled, the node takes two snapshots before the read resumes, so that the
-    /// data to be read is gone. One is not enough, because the storage keeps entries for lagging
-    /// followers until the second snapshot.
+    /// read finds its data deleted. A single snapshot would not delete the data, because the
+    /// storage keeps entries for lagging followers until the next snapshot.
     fn work(&mut self) {
         loop {
             self.take_turns();
@@ -149,8 +150,8 @@ impl Aftermath<'_> {
         self.cluster.work_until(|_| false);
     }
 
-    /// Asserts that the calls return, except for open-ended waits. While the disk is hung, this
-    /// applies only to calls with `ends <= limit`.
+    /// Asserts that every call returns, except those that may wait forever (`Ends::AtGoal`). If the
+    /// disk is hung, a call has to return only if its `Ends` value is at most `limit`.
     fn calls_end(&mut self, limit: Ends) {
         let limit = if self.scene.member.host.is_hung() {
             limit

@@ -9,8 +9,8 @@ use super::scene::Scene;
 use crate::history::View;
 use crate::world::{Moment, TIMEOUT};
 
-/// Whether a call succeeded, or else its error message. The call has already checked its own
-/// result.
+/// The result of an API call, reduced to success or an error message. The function that made the
+/// call has already checked the full result.
 pub(super) type Outcome = Result<(), String>;
 
 /// The context in which one of the two racing operations makes an API call.
@@ -136,8 +136,8 @@ impl Caller {
             }
             Undecided::Stopped(why) => return self.stopped(why),
             _ => {
-                // After a term change, the result may be unknown before the timeout, because the
-                // new leader's snapshot may have replaced the entry.
+                // A proposal may report an unknown outcome before its timeout only if the term has
+                // changed. The new leader's snapshot may then have replaced the entry.
                 let is_replaced = self.view().hard_state.term > self.begin().view.hard_state.term;
                 assert!(
                     is_replaced || self.waited() > TIMEOUT,

@@ -63,9 +63,11 @@ impl Call {
     }
 }
 
-/// Groups the calls that share most of their code with another call, as `propose_all` does with
-/// `propose`. To save time, the default run races a group against all other operations only in the
-/// starting states that list its topic. On a leader, the "idle thread" events count as `Variants`.
+/// A group of calls that mostly reuse the code of another call, as `propose_all` reuses that of
+/// `propose`. To save time, the default run races such calls against all other operations only in
+/// starting states that list the group in `State::topics`.
+///
+/// On a leader, `Variants` also includes the events in which an idle node thread waits for work.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Topic {
     Sessions,

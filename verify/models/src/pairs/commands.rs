@@ -86,8 +86,8 @@ pub(super) async fn propose_all(caller: &Caller) -> Outcome {
     outcome
 }
 
-/// A typed command whose encoding is also a valid reply, because the fake state machine echoes each
-/// command. The first byte is decoded as the reply's tag, and the second as its value.
+/// A typed command for the fake state machine, which echoes each command. Its two bytes must
+/// therefore also decode as a reply: the first as the tag, and the second as the value.
 #[derive(Serialize, Deserialize)]
 struct Echo(u8, u8);
 

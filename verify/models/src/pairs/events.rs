@@ -36,7 +36,8 @@ pub(super) enum Kind {
 /// AppendEntries message.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cause {
-    /// No action: if the event can occur in this starting state, it does so within one heartbeat.
+    /// No setup is needed. Either the event occurs by itself within one heartbeat interval, or it
+    /// cannot occur in this starting state.
     State,
     Command,
     OwnRead,

@@ -27,23 +27,24 @@ pub(super) enum Part {
     OtherCalls,
     /// Two events.
     Events,
-    /// The first operation runs, followed by all the work that it triggers in the cluster. A
-    /// client's call, a timer or a fault begins at every possible point of that work.
+    /// Runs the first operation and all the work that it triggers in the cluster. The second
+    /// operation (a client's call, a timer or a fault) is tried at every point of that work.
     Progress,
     /// Like `Progress`, but the second operation is an operator's call, such as a membership
     /// change.
     Commands,
-    /// Races a node thread or call that uses the disk against a call that uses the disk, or against
-    /// a stop. Reads of the log and of snapshots stall until newer snapshots have replaced the
-    /// files.
+    /// Races two operations that use the disk: a node thread or a call against another call. Also
+    /// races each such operation against a stop. Reads of the log and of snapshots stall until
+    /// newer snapshots have replaced the files.
     StalledReads,
-    /// Two callers sleep in the same call, and race when they wake up. Also includes the part of
-    /// `Woken` in which an event races with a blocking call that has no `Topic`.
+    /// Two callers sleep in the same call, and race when they wake up. Also runs a subset of the
+    /// `Woken` pairs: an event against a basic blocking call (one without a `Topic`).
     WakeUps,
     /// Two different calls sleep, and race when they wake up. At least one is a multi-step call,
     /// which takes the lock again after its wait.
     Sleepers,
-    /// A multi-step call wakes up, and races with a message, timer, fault or call that begins then.
+    /// Races a multi-step call (one that takes the lock again after its wait) against a message,
+    /// timer, fault or call that begins just as it wakes up.
     Woken,
 }
 
@@ -82,9 +83,11 @@ impl Operation {
         }
     }
 
-    /// Whether this is one of the state's main operations, which `Part::Calls` races against each
-    /// other. A call qualifies only in its cheaper form, and only if it fits the state's topics and
-    /// the node's role.
+    /// Whether this is a *main* operation in `state`. `Part::Calls` races the main operations
+    /// against each other.
+    ///
+    /// A main call uses whichever form (async or blocking) is cheaper to search. Its topic, if any,
+    /// must be listed in `state`, and the node must lead if the call needs a leader.
     fn is_usual(self, state: &State) -> bool {
         match self {
             Operation::Call(call, blocks) => {
@@ -154,8 +157,9 @@ impl Operation {
 }
 
 impl Part {
-    /// The candidates for the first operation of a pair. An event is chosen before a call, so that
-    /// an event that cannot occur in this state is discarded once, and not once per call.
+    /// The candidates for the first operation of a pair. When an event is paired with a call, the
+    /// event comes first. An event that cannot occur in this state is then discarded just once,
+    /// instead of once for every call.
     fn firsts(self, state: &State) -> Vec<Operation> {
         let all = Operation::events().chain(Operation::calls());
         match self {
@@ -333,7 +337,8 @@ struct Setting {
     scene: Arc<Scene>,
     leads: bool,
     races_wake_ups: bool,
-    /// The worse of the starting state's effect and the other operation's effect.
+    /// How much disruption this operation must tolerate: the greater of the `Effect` of the
+    /// starting state and that of the other operation.
     effect: Effect,
 }
 

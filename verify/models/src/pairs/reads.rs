@@ -85,9 +85,9 @@ pub(super) async fn backup(caller: &Caller) -> Outcome {
     Ok(())
 }
 
-/// Checks a wait without a timeout that returned an error, which must be `Stopped`. If only the
-/// model's final shutdown ended the wait, its condition (`is_reached`) must still be false.
-/// Otherwise, the node has lost a wake-up.
+/// Checks the error from a wait that has no timeout. The error must be `Stopped`. If the wait
+/// lasted until the model's final shutdown, the awaited condition (`is_reached`) must still be
+/// false, because a true condition would mean that the node lost a wake-up.
 fn unreached(
     caller: &Caller,
     why: impl Into<WaitError>,

@@ -95,9 +95,9 @@ fn async_calls() -> impl Iterator<Item = &'static Call> {
 /// all of them are pending at the same time.
 fn clients(world: &World) {
     let mut calls = Vec::from_iter(async_calls().filter(|call| call.effect == Effect::Nothing));
-    // The next two leaders' no-ops will take the log indexes of the first two calls. Move `propose`
-    // and `propose_then` to the end, so that new calls can reuse their indexes after the
-    // re-election.
+    // The first two log indexes that these calls use will be overwritten by the no-ops of the next
+    // two leaders. Move `propose` and `propose_then` from the front to the end, so that they get
+    // indexes that new calls can reuse after the re-election.
     let first_proposal = [calls[0]];
     calls.rotate_left(2);
     let (followers, delay) = world.choose([
@@ -109,8 +109,8 @@ fn clients(world: &World) {
     ]);
     let mut history = History::new(world);
     if history.lead_twice(&calls, followers, delay) {
-        // Make no, one or all calls again, so that the new log ends either before or after the last
-        // index that node 1 used in its first term as leader.
+        // After the re-election, repeat none, one or all of the calls. This varies whether node 1's
+        // log ends before or after the last index that it used in its first term as leader.
         history.call(world.choose([&[], &first_proposal[..], &calls[..]]), true);
         let ending = world.choose([
             Ending::Healed,
@@ -149,12 +149,13 @@ struct History {
     scene: Arc<Scene>,
     before: Before,
     calls: Vec<Side>,
-    /// The calls of the second leadership that have not succeeded, except open-ended waits.
+    /// The calls that began after the re-election and have not succeeded yet. Calls that may wait
+    /// forever are not listed.
     unserved: Arc<Mutex<Vec<&'static str>>>,
     /// The last entry that node 1 appended in its first term as leader, if the rival has since
     /// removed that entry from node 1's log.
     overwritten: Option<Position>,
-    /// Replies from the first leadership that node 1 has not received yet.
+    /// Delayed replies to node 1 (the node under test) from its first term as leader.
     late_replies: Vec<Message>,
 }
 
@@ -225,7 +226,7 @@ impl History {
         true
     }
 
-    /// Begins these calls on node 1, in its first or second leadership.
+    /// Begins `calls` on node 1, the node under test. `is_second` is true after its re-election.
     fn call(&mut self, calls: &[&'static Call], is_second: bool) {
         let next_index = self.scene.member.host.view().last + 1;
         if !calls.is_empty() && self.overwritten.is_some_and(|old| next_index <= old.index) {
@@ -259,11 +260,12 @@ impl History {
         self.cluster.work_until(|_| false);
     }
 
-    /// Lets `id` campaign until it leads a new term, and stops before it replicates anything.
-    /// Returns false if it cannot win, for example because its log is out of date.
+    /// Lets node `id` campaign until it wins a new term, and returns before it replicates anything.
+    /// Returns false if the node cannot win, for example because its log is out of date.
     ///
-    /// Only the clocks of the candidate and its voters move, so that the calls on node 1 do not
-    /// time out. Without leases, Raft must be safe at any clock speed.
+    /// Only the clocks of the candidate and its voters advance, so that a rival's election does not
+    /// time out the calls pending on the node under test. Such clock skew is allowed, because
+    /// without leases Raft must be safe at any clock speed.
     fn elect(&mut self, id: u64) -> bool {
         let cluster = &mut self.cluster;
         let term = aftermath::latest_term(cluster);
@@ -325,7 +327,8 @@ impl History {
         }
     }
 
-    /// Checks that nothing left over from the first leadership has failed or blocked a new call.
+    /// Checks that the calls made after the re-election succeed. State left over from the node's
+    /// first term as leader must not fail or block them.
     fn assert_new_calls_succeeded(&mut self) {
         let unserved = &self.unserved;
         let are_served = self.cluster.pass_until(|_| locked(unserved).is_empty());

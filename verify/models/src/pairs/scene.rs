@@ -9,7 +9,7 @@ use crate::world::{Cluster, Member, World};
 /// How much an operation or a starting state may disrupt a concurrent call, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Effect {
-    /// The call must succeed, if the node has the role for it.
+    /// The call must succeed, unless it needs a leader and the node is not the leader.
     Nothing,
     /// An operator's command may be refused. The leader keeps its term.
     Members,
@@ -21,8 +21,9 @@ pub(super) enum Effect {
 
 /// The command that every starting state has already run in its session, with sequence number 1.
 ///
-/// Its cached reply makes the session table large. Later bookmarks (which an on-disk state machine
-/// persists with its applied index) therefore hold only changes to the table, not a full copy.
+/// The command is long so that its cached reply makes the session table large. An on-disk state
+/// machine persists that table with its applied index, in a *bookmark*. With a large table, later
+/// bookmarks hold only the changes instead of a full copy.
 pub(super) const EARLIER: &str = match str::from_utf8(&[b'e'; 400]) {
     Ok(text) => text,
     Err(_) => "",

@@ -275,7 +275,7 @@ pub(super) const CHECKING_FOLLOWER: State = State {
     ..FOLLOWER
 };
 
-/// Node 1 leads five voters, and any of its calls may fail.
+/// Node 1 leads five voters. The state counts as faulty, so any call is allowed to fail.
 pub(super) const LEADER_OF_FIVE: State = State {
     effect: Effect::Fault,
     base: Base { voters: 5, ..THREE },

@@ -27,7 +27,7 @@ pub(super) const MODELS: &[Model] = &[
     Model {
         name: "calls-failures",
         property: "an error or a panic at any step of the storage, transport or state machine ends every waiting call",
-        // For each of these steps, some execution must stop a node by failing that step.
+        // Each goal names a step. It is reached when a failure injected at that step stops a node.
         goals: &[
             "sends",
             "writes to the disk",
@@ -131,9 +131,9 @@ impl Trial {
         self.cluster.refresh();
     }
 
-    /// Makes the search branch at every fallible step from now on: the step either fails or
-    /// succeeds. The branching ends at the first failure, so each failure is tried once. The
-    /// returned `OnceLock` is then set to the name of the failed step and the kind of failure.
+    /// From now on, the search tries both success and failure at every fallible step. It stops
+    /// branching after the first failure, so each failure is tried once. The returned `OnceLock`
+    /// receives the name of the failed step and the kind of failure.
     fn choose_failure(&self) -> Arc<OnceLock<(&'static str, Failure)>> {
         let injected = Arc::new(OnceLock::new());
         let (scene, first) = (self.scene.clone(), injected.clone());

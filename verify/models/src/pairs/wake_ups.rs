@@ -28,8 +28,8 @@ struct Threads(Arc<Mutex<Counts>>);
 struct Counts {
     started: u64,
     ended: u64,
-    /// How often a thread has gone to sleep. It starts at the current value of `sleepers_woken`, so
-    /// that the difference between the two is the number of sleeping threads.
+    /// How many times a thread has gone to sleep, plus the initial value of the global wake-up
+    /// counter `sleepers_woken()`. So `slept - sleepers_woken()` threads are asleep now.
     slept: u64,
     /// The main thread, while it is parked.
     main: Option<Thread>,
@@ -46,8 +46,8 @@ impl Threads {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records with `count` that the current thread has finished or is going to sleep. Unparks the
-    /// main thread if no other thread can run.
+    /// Records that the current thread has finished or is going to sleep; `count` increments the
+    /// matching counter. Unparks the main thread if no other thread can run.
     fn rest(&self, count: fn(&mut Counts)) {
         let mut counts = self.counts();
         count(&mut counts);
