@@ -1,7 +1,8 @@
 //! Models of the events that can happen between the critical sections of an election campaign.
 //!
-//! Three models cover optimisations for fast failover: a candidate requests votes while its own
-//! vote is being written, and a follower probes a leader that a client reports as unresponsive.
+//! The models also cover two optimisations for fast failover. First, a candidate requests votes
+//! while its own vote is still being written. Second, a follower probes its leader when a client
+//! reports that the leader is unresponsive.
 
 use std::sync::Arc;
 
@@ -279,9 +280,9 @@ fn one_sync(world: &World) {
     world.campaign(&node);
 }
 
-/// The candidate requests votes before its own vote is on disk, so the other votes can arrive
-/// first. If the disk thread is busy writing an entry, that thread also takes over writing the
-/// candidate's own vote. That write then races with the election thread's counting of the votes.
+/// A candidate must not win before its own vote is on disk, even if the other votes arrive first.
+/// If the disk thread is busy with a log entry, the candidate leaves its vote for the disk thread
+/// to write. This model races that write against the election thread, which counts the votes.
 fn own_vote(world: &World) {
     let spec = NodeSpec::new(1, 3).pre_vote().ordered();
     let node = world.follower_with_command(spec.hard_state(1, None));

@@ -168,7 +168,8 @@ fn two_of_five(world: &World) {
 
 fn two_terms(world: &World) {
     let mut first = Candidate::new(world, 1, spec(1, 3));
-    // Also try losing node 1's request to node 2, whose reply would reveal term 2 at once.
+    // Also try dropping node 1's vote request to node 2. If the request arrives, the reply
+    // immediately tells node 1 that term 2 has begun.
     if world.choose([true, false]) {
         first.requests.retain(|request| request.to == NodeId(3));
     }

@@ -58,7 +58,8 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// A time at which a pending write counts as hung, and the periodic check for lost files is due.
+/// A time late enough that a pending write counts as hung, and that the periodic check for lost
+/// files is due.
 const LATER: Time = Time::from_millis(2000);
 
 fn replaced(world: &World) {
@@ -133,8 +134,9 @@ fn hung_files(world: &World) {
     let node = world.leader(with_files(&SnapshotFiles::default()), 1);
     let outside = &mut Outside::claim("caller");
     let blocks = world.choose([false, true]);
-    // The apply thread starts running the callbacks at 2 s, and counts as blocked if a single one
-    // takes over 1.3 s. Either two callbacks take 1 s each, or one callback blocks for 2 s.
+    // The apply thread counts as blocked if a single callback runs for over 1.3 s. The callbacks
+    // here keep it busy from 2 s to 4 s on the clock. If `blocks` is set, one callback takes all
+    // that time. Otherwise two callbacks take 1 s each, which is within the limit.
     for &(command, ends) in [("a", 3000), ("b", 4000)].iter().skip(blocks.into()) {
         let own = node.clone();
         let callback = Responder::call(move |outside: &Outside, _| {

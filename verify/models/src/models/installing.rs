@@ -169,8 +169,8 @@ fn while_taking(world: &World) {
     world.node_thread(&node, "apply");
 }
 
-/// A caller requests a snapshot. The apply thread takes it and the disk thread writes it later, so
-/// the result must wait for the disk thread.
+/// A caller requests a snapshot. The apply thread takes the snapshot, and the disk thread writes it
+/// later. The caller must not get its result until that write has finished.
 fn on_request(world: &World) {
     let node = world.follower_with_command(NodeSpec::new(1, 3));
     let outside = &mut Outside::claim("receiver");

@@ -217,9 +217,9 @@ fn timers(world: &World) {
                     "a section has the current time"
                 );
             });
-            // Advance the clock to 20 ms, the moved deadline of the thread "late". No other code
-            // goes past 10 ms, so the model deadlocks unless the thread "early" wakes at 10 ms to
-            // get here.
+            // The "late" thread's deadline has moved to 20 ms, and only this line advances the
+            // clock that far. So the model deadlocks unless the "early" thread wakes at 10 ms and
+            // gets here.
             monitor.tick(outside, moved);
         });
     }

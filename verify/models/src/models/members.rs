@@ -78,7 +78,8 @@ pub const WIDER: &[Model] = &[Model {
     ..TRANSFER
 }];
 
-/// The times at which the leader first retries a leadership transfer, and then gives it up.
+/// Two points in time: when the leader first retries a leadership transfer, and when it abandons
+/// the transfer.
 const GIVE_UP: &[Time] = &[ASK_AGAIN, Time::from_millis(210)];
 
 /// Adds a thread that asks `node` to transfer leadership to node `to`, and checks the result.

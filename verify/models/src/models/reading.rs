@@ -94,8 +94,8 @@ fn term_change(world: &World) {
         node.receive(outside, world.append((3, 1, 2), at(1, 1), vec![noop(2)], 2));
     });
     world.thread_with(&node, "caller", read);
-    // As a follower, node 1 asks node 3 for a read index and gets no reply. Only a stop ends that
-    // wait.
+    // If node 1 has become a follower, it asks node 3 for a read index and never gets a reply. Stop
+    // the node, so that the read returns.
     world.pass_time_and_stop(&node, &[]);
 }
 
@@ -146,8 +146,8 @@ fn confirmation(world: &World) {
     world.finally(move || drop(node));
 }
 
-/// Node 2 led term 1 and committed an entry, which node 1 has, too. Node 1 now leads term 2, but
-/// cannot know that the entry is committed before its own no-op is.
+/// Node 2 committed an entry in term 1. Node 1 also has that entry, and now leads term 2. Until
+/// node 1 commits its own no-op, it cannot know that the older entry is committed.
 fn first_entry(world: &World) {
     world.elected(2, 1, 3);
     world.committed_elsewhere(1);

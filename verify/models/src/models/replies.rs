@@ -83,9 +83,11 @@ pub(super) fn block_on<T>(world: &World, mut future: OneshotReceiver<T>) -> Opti
 /// How a caller waits for its reply.
 type Wait = fn(&World, OneshotReceiver<usize>, &Outside) -> Option<usize>;
 
-/// Each caller waits on a oneshot channel, and another thread sends the replies before or during
-/// the waits. The first caller's sender may be dropped instead. The node exists only because the
-/// harness requires each thread to start by taking a registered lock.
+/// Each caller waits on a oneshot channel, while another thread sends the replies. In one variant,
+/// that thread drops the first caller's channel without replying.
+///
+/// The node is only there to provide a lock, because the harness requires each thread to start by
+/// taking a registered lock.
 fn replies(world: &World, callers: &[&'static str], wait: Wait) {
     let (node, mut senders) = (world.node(NodeSpec::new(1, 1)), Vec::new());
     for (number, name) in callers.iter().enumerate() {

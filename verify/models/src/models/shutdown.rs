@@ -241,9 +241,9 @@ fn watched(world: &World) {
 
 const CALLS: [&str; 4] = ["proposal", "read", "snapshot", "transfer"];
 
-/// Adds a thread for each `(name, call)`, where `call` is one of [`CALLS`]. If the shutdown
-/// interrupts the call, the thread reaches the goal named `call`. A proposal uses `name` as its
-/// command.
+/// Adds one caller thread for each `(name, call)`. `call` is one of [`CALLS`], and `name` is the
+/// thread's name, which a proposal also uses as its command. Each kind of call has a reachability
+/// goal of the same name, which is reached if the shutdown interrupts the call.
 fn callers(world: &World, node: &Arc<NodeThreads>, calls: &[(&'static str, &'static str)]) {
     let has_transfer = calls.iter().any(|&(_, call)| call == "transfer");
     for &(name, call) in calls {

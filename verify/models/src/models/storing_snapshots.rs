@@ -145,8 +145,9 @@ fn without_room(world: &World) {
     world.thread_with(&node, "snapshot", |_, node, outside| {
         (0..2).for_each(|_| node.snapshot_turn(outside).expect("the node runs"));
     });
-    // To save a loom thread, this thread also does the apply thread's work. That work exists only
-    // after the leader thread has ended the pause between snapshot attempts.
+    // Loom limits the number of threads, so one thread acts as both the leader and the apply
+    // thread. This order is enough: the apply thread has no work until the leader thread has ended
+    // the pause between snapshot attempts.
     world.thread_with(&node, "leader", |_, node, outside| {
         node.leader_turn(outside).expect("the node runs");
         node.apply_turn(outside).expect("the node runs");

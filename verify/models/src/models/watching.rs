@@ -174,7 +174,8 @@ fn status(world: &World) {
         assert!(first.term <= second.term, "terms never go back");
     });
     world.receive(&node, "receiver", [request(3, 1, 2)]);
-    // Stop the node, because after a vote for node 3 it would wait for a timeout that never fires.
+    // Stop node 1. If it has voted for node 3, its election thread would otherwise wait for a
+    // timeout that never fires.
     world.pass_time_and_stop(&node, &[]);
     world.campaign(&node);
 }

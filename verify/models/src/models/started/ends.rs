@@ -70,8 +70,8 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// Exceeds the number of storage, transport and state machine calls that a node makes in
-/// `failures`.
+/// A strict upper bound on the number of calls that a node makes to its storage, transport and
+/// state machine in the `failures` model.
 const MAX_CALLS: u32 = 32;
 
 /// Fails one call to the storage, transport or state machine while API calls are pending. The model

@@ -32,7 +32,8 @@ pub const MODELS: &[Model] = &[Model {
 
 const SECOND_CALLER: &str = "second caller";
 
-/// What the two callers share. Loom does not see it, so it adds no interleavings.
+/// The state shared by the two callers of `shutdown`. Loom does not track accesses to this state,
+/// so they add no interleavings.
 struct Race {
     world: World,
     host: Host,
@@ -118,8 +119,8 @@ fn two_shutdowns(world: &World) {
     }
 }
 
-/// Runs the node until `thread` has work or the node is idle, and then spawns that thread. If the
-/// thread has work, one search lets the work succeed and another lets it fail.
+/// Runs the cluster until the node thread named `thread` has work or the node is idle, and then
+/// spawns that thread. If there is work, the model tries both outcomes: success and failure.
 fn start(cluster: &mut Cluster, thread: &'static str, race: &Race) {
     let (world, member) = (cluster.world.clone(), cluster.member(1).clone());
     if thread == "snapshot" {
@@ -135,7 +136,8 @@ fn start(cluster: &mut Cluster, thread: &'static str, race: &Race) {
         member.host.fail_after(0, failure);
     }
     world.run.forget();
-    // The node gives all callers one name, but the diagram needs a column for each thread.
+    // The node reports every application thread under the same name, `CALLER`. Restore the real
+    // names, so that each thread gets its own column in the counterexample diagram.
     world.run.listen(move |mut event| {
         let current = thread::current();
         let mut names = [SECOND_CALLER, thread].into_iter();

@@ -307,7 +307,7 @@ pub fn crashes(world: &World) {
         go_on(&mut again);
     }
     if has_cache {
-        // A power failure right after this recovery leads to a second one, which must work too.
+        // If the power fails right after this recovery, the storage must recover again.
         go_on(&mut driver.check_durable());
     }
     go_on(&mut driver);
@@ -507,8 +507,9 @@ pub fn damage(world: &World) {
         driver.expected.identity.take_if(|_| name == IDENTITY);
     }
     if lacks_numbers {
-        // Delete the file that records the latest write's number. Corruption of the last write (a
-        // vote) then looks like a torn write, but earlier corruption must still be detected.
+        // Delete the file that records the sequence number of the last write. Without it, the
+        // storage cannot tell a corrupt last write (here a vote) from a torn write, and may discard
+        // it. Corruption of any earlier write must still be detected.
         disk.remove(WRITES).unwrap();
         driver.expected = Reference::clone(&image.before_last);
     }
@@ -536,8 +537,9 @@ pub fn damage(world: &World) {
     go_on(&mut driver);
 }
 
-/// Checks that a node with a different ID refuses the data directory. It must also refuse a
-/// directory that holds only the file `name`, unless that file is a partly received snapshot.
+/// Checks that a node with a different ID refuses to open the data directory. Then repeats the
+/// check with only the file `name` left, which must not pass for a new directory unless the file is
+/// a partly received snapshot.
 fn check_foreign(driver: &Driver, name: &str) {
     let open = |disk: FakeDisk| {
         DiskStorage::open_in(

@@ -17,18 +17,21 @@ use crate::{checker, places};
 pub const WRITES: &str = "biglock.writes";
 pub const IDENTITY: &str = "identity.biglock";
 
-/// A resource that a file operation accesses. Loom reorders only operations that share a resource,
-/// because all others commute.
+/// A resource that a file operation accesses. Loom tries both orders of two operations only if they
+/// share a resource; otherwise their order makes no difference.
 ///
-/// A successful fsync has no resource, since it changes nothing that other threads can see. Nor
-/// does reading a file's length, which is treated as atomic with the preceding operation.
+/// Two operations need no resource. One is a successful fsync, because other threads cannot see its
+/// effect. The other is reading a file's length, because the model treats that read as part of the
+/// thread's previous operation.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub enum Object<Name> {
     Name(Name),
     Content(usize),
-    /// The set of complete snapshot files. Threads race only on this part of a directory listing.
+    /// The set of complete snapshot files. Listing the directory accesses only this resource,
+    /// because threads do not race on the other names in a listing.
     Snapshots,
-    /// The pending renames of new files. They matter only if a directory fsync can fail.
+    /// The renames of new files that still await a directory fsync. This resource is used only when
+    /// the model makes directory fsyncs fail.
     Renames,
 }
 
@@ -64,8 +67,8 @@ pub struct Controls {
     pub during_sync: Option<(&'static str, Event)>,
     /// The files to which a backup has hard links.
     linked: BTreeSet<usize>,
-    /// The first 16 bytes of every log segment so far. They end with the segment's random checksum
-    /// salt, which must be unique.
+    /// The first 16 bytes of each log segment created so far. These bytes include the segment's
+    /// random checksum salt, and are kept to check that no two segments share a salt.
     seals: BTreeSet<Vec<u8>>,
 }
 
@@ -236,8 +239,9 @@ impl Folder for ModelFolder {
         self.run_sync(|| self.disk.sync())
     }
 
-    /// True only if the model injects errors. The storage then tracks concurrent directory fsyncs
-    /// under a lock, which would needlessly multiply the interleavings of the other models.
+    /// Returns true only if the model injects errors. When fsyncs can fail, the storage takes a
+    /// lock to track concurrent directory fsyncs. In models without errors, that lock would only
+    /// multiply the interleavings.
     fn sync_can_fail(&self) -> bool {
         let controls = self.controls();
         controls.fails_directory_syncs || controls.fails_at.is_some()

@@ -24,8 +24,9 @@ pub struct Reference {
     /// The entries that a log reader must find, by index. Each has the sequence number of the write
     /// that stored it.
     pub entries: BTreeMap<u64, (Entry, u64)>,
-    /// The states of the fake `OtherLog`. All clones share this list, so that it is valid for every
-    /// saved copy of the directory.
+    /// Every state that the fake log storage (`OtherLog`) has written. Its file holds only a
+    /// position in this list. Clones share the list, so any saved copy of the directory can be
+    /// reopened.
     pub versions: Versions,
 }
 
@@ -53,10 +54,10 @@ impl Reference {
     }
 
     /// Checks what a reopened storage has loaded. An interrupted write must be either complete or
-    /// absent, and the same outcome is expected from then on.
+    /// absent, and later checks expect the same outcome.
     ///
-    /// The write's registry is an exception: it may be missing although the rest of the write
-    /// survived. It must never survive without the rest.
+    /// There is one exception: if the write also updated the `Registry`, that update alone may be
+    /// lost. The reverse, an updated registry without the rest of the write, is not allowed.
     pub fn check_loaded(&mut self, found: &Stored, identity: Identity) {
         if let Some(batch) = &mut self.attempted
             && batch.registry != identity.registry

@@ -91,7 +91,8 @@ impl OtherLog {
             versions,
             content: content.unwrap_or((Stored::default(), identity)),
         };
-        // Write the loaded state again, because a storage may return only state that is durable.
+        // A storage may only return durable state, but what we just read may have come from the
+        // page cache. Write it again to make it durable.
         log.store().map_err(failed)?;
         Ok(log)
     }

@@ -96,8 +96,10 @@ impl Client {
         }
     }
 
-    /// Turns this into a new client with its own ID and address, whose request IDs start over.
-    /// Returns the new session's ID. Fragments sent to the old address are still acknowledged.
+    /// Replaces this client with a new one that has a different client ID and address, and numbers
+    /// its requests from the start. Fragments sent to the old address are still acknowledged.
+    ///
+    /// Opens a session for the new client, and returns the session ID.
     pub(super) fn replace(&mut self) -> u64 {
         self.earlier = Some(self.address);
         (self.id, self.xid, self.transfer) = (self.id + 1, 0, 0);

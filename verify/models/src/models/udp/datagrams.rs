@@ -43,7 +43,8 @@ const INTRODUCTION: Introduction = Introduction {
     asks: false,
 };
 
-/// Concatenates the names of the drop counters, each repeated as often as it has counted.
+/// Returns the reasons for all dropped datagrams as one string. Each drop contributes the name of
+/// its counter, so a single truncated datagram gives "truncated", and no drop gives "".
 fn reasons(of: Counters) -> String {
     let counts = [
         ("oversized", of.oversized),
@@ -286,8 +287,9 @@ fn sources(world: &World) {
         let members = members_with(3, &address(33).to_string());
         (node.peer.process.udp).members_changed(&Outside::caller(), &members);
         let (used, other) = world.choose([(3, 33), (33, 3)]);
-        // Host 99 is neither of node 3's known addresses. A message from there counts as a sign of
-        // life, but must not change where messages to node 3 are sent.
+        // Node 3 has two known addresses, and host 99 is not one of them. A message that node 3
+        // sends from host 99 shows that it is alive, but must not change the address used to reach
+        // it.
         for host in [used, 99, used] {
             arrive(&mut node, 3, host);
             for _ in 0..UNANSWERED {
@@ -301,8 +303,9 @@ fn sources(world: &World) {
         }
         return world.reached(CHECKED);
     }
-    // Just before the last sender overflows the table of source addresses, node `again` sends a
-    // second message from a new address. That must protect its entry from eviction.
+    // The last sender overflows the table of source addresses. Just before that, one of the two
+    // oldest senders (`again`) sends another message from a new address, so its entry must not be
+    // the one evicted.
     let again = world.choose([10, 11]);
     for id in ids.clone() {
         if id == 10 + SOURCES {

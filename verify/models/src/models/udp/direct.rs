@@ -50,8 +50,9 @@ fn connected(world: &World) -> Network {
     net
 }
 
-/// Two threads call `send` concurrently. The first sends an entry to node 2. The second sends that
-/// entry to node 3, sends it to node 2 as well, or sends node 2 an entry of a later term.
+/// Two threads call `send` concurrently. The first sends an entry to node 2. The second does one of
+/// three things: it sends the same entry to node 3, the same entry to node 2, or an entry of a
+/// later term to node 2.
 fn direct_start(world: &World) {
     let mut net = connected(world);
     let (to, term) = world.choose([(3, 1), (2, 1), (2, 2)]);
@@ -72,8 +73,9 @@ fn direct_start(world: &World) {
         net.expect(&message);
         world.thread(name, move |outside| {
             udp.send(outside, &message);
-            // The sender thread would sleep forever if the race gave it no work. So the last thread
-            // to finish adds a host name, which wakes the sender for a DNS lookup.
+            // The sender thread would sleep forever if the race gave it no work. To prevent that,
+            // the last thread to finish gives node 3 a host name, which wakes the sender for a DNS
+            // lookup.
             if let Some(udp) = Arc::into_inner(udp) {
                 udp.members_changed(outside, &members_with(3, HOST));
             }

@@ -237,7 +237,8 @@ fn interruptions(world: &World) {
     enum Event {
         Outage,
         LongOutage,
-        /// Every send fails on the node with the given ID, until node 1 abandons its send queue.
+        /// All socket sends fail on the given node. This lasts until node 1, which sends the
+        /// messages, gives up and discards its send queue.
         SendsFail(u64),
         NarrowPath,
         NewTerm,
@@ -312,7 +313,8 @@ fn moves(world: &World) {
     #[derive(Clone, Copy, PartialEq)]
     enum By {
         Log,
-        /// Only the membership in the log reveals the new address. The moved node sends nothing.
+        /// The moved node sends nothing, so its new address can only be learned from the membership
+        /// in the log.
         LogAlone,
         Name,
         Source,

@@ -145,8 +145,9 @@ fn held(world: &World) {
                 assert_eq!(client.ask(QUERY | 11, &query()), Some(names(Some(1))));
                 assert_eq!(client.ask(QUERY | 10, &query()), busy, "it has the request");
             }
-            // When the node stops, the pending request gets its own reply (`Undecided`). A separate
-            // notice is then expected only if the client has also sent a leader query.
+            // If the node stops, it answers the pending request itself with `Undecided`. In that
+            // case, expect a separate leader-change notice only if the client has also asked who
+            // the leader is.
             (case == "queried" || !stops).then_some(QUERY | 10)
         }
         "done" => {
@@ -232,8 +233,8 @@ fn probe_port(world: &World) {
     world.reached(CHECKED);
 }
 
-/// The leader hangs during some failure detector probes, and is then killed. The resulting "port
-/// closed" error takes a round trip to arrive, during which further probes may start.
+/// The leader hangs, so some failure detector probes go unanswered. Then it is killed. The next
+/// probe's "port closed" error takes a round trip to arrive, and more probes may start meanwhile.
 fn late_refusals(world: &World) {
     const CHECKS_PER_ROUND_TRIP: u32 = 20;
     let process = Process::new(world, config(1, false), 2, 1);
@@ -281,8 +282,9 @@ fn late_refusals(world: &World) {
     process.record().port = Port::Closed;
     ask(outside);
     if goes_on {
-        // The number of open probes is limited, and only the first unanswered probe is sure to be
-        // kept. If that probe predates the kill, allow a second round trip for the detection.
+        // The failure detector limits its open probes, and only guarantees to keep the oldest. If
+        // the oldest was sent before the leader was killed, it gets no reply, so allow a second
+        // round trip to detect the kill.
         let checks = CHECKS_PER_ROUND_TRIP * if unanswered == 0 { 1 } else { 2 };
         for _ in 0..checks {
             if reports(outside) == 0 {

@@ -155,9 +155,12 @@ fn chunk(index: u64, offset: u64, length: usize, has_head: bool) -> Message {
     message(1, 2, 1, Body::InstallSnapshot { chunk, beat })
 }
 
-/// Lists the data in a message as comparable units: `(0, index)` for an entry,
-/// `(snapshot index, end offset)` for each `LONG` bytes of a snapshot, and `(snapshot index, 0)`
-/// for the snapshot's header.
+/// Splits a message's data into units, so that the data sent can be compared with the data
+/// delivered:
+///
+/// - `(0, index)` for each log entry
+/// - `(snapshot index, 0)` for a snapshot's header
+/// - `(snapshot index, end offset)` for each block of `LONG` bytes of a snapshot
 fn units(message: &Message) -> Vec<(u64, u64)> {
     match &message.body {
         Body::AppendEntries { prev, entries, .. } => {
@@ -192,8 +195,9 @@ fn queue(world: &World) {
     let delivered = net.process(2).record().delivered.clone();
     let arrived = Vec::from_iter(delivered.iter().flat_map(units));
     for (position, message) in sent.iter().enumerate() {
-        // A queued message may be dropped if a later AppendEntries starts at or before its first
-        // index. The leader has then backed up, and will resend the entries that follow.
+        // The transport may drop a queued message if a later AppendEntries starts at the same or a
+        // lower index. That means the leader has rewound its next index, so it will send the
+        // dropped entries again.
         let is_replaced = |later: &Message| {
             matches!(later.body, Body::AppendEntries { .. }) && units(later)[0] <= units(message)[0]
         };

@@ -121,15 +121,16 @@ pub(super) struct Network {
     pub(super) bursts: bool,
     /// The path MTU: datagrams of more than this many bytes are dropped.
     pub(super) carries: usize,
-    /// How many datagrams have exceeded `carries`, and how many replays were refused.
+    /// `not_carried` counts the datagrams dropped for exceeding the path MTU. `refused_replays`
+    /// counts the replayed datagrams that a receiver rejected.
     pub(super) not_carried: usize,
     pub(super) refused_replays: usize,
     /// Unfragmented messages that need not arrive, because a fault hit their datagram and the
     /// transport does not retransmit them.
     excused: Vec<Message>,
-    /// True if no unfragmented message is required to arrive. This is set by a restart, which
-    /// empties the socket and invalidates the replay protection tickets. It is also set by a fault
-    /// in a ticket exchange, because nothing can be sent without a ticket.
+    /// If true, any unfragmented message may be lost. A restart sets this flag, because it empties
+    /// the socket and invalidates the replay protection tickets. A fault during a ticket exchange
+    /// also sets it, because nothing can be sent without a ticket.
     excuses_all: bool,
     sent: Vec<Message>,
     /// The messages that must arrive.
@@ -253,8 +254,9 @@ impl Network {
         self.peers[id as usize - 1].process.clone()
     }
 
-    /// Marks every socket's send buffer as congested. At any poll, a buffer may drain, and later
-    /// fill once more. Congestion drops no datagrams, so all messages must still arrive.
+    /// Marks every socket's send buffer as congested. Each buffer may drain once and then fill up
+    /// again, at any of the points where the transport polls it. Congestion drops no datagrams, so
+    /// all messages must still arrive.
     pub(super) fn congest(&self) {
         for peer in &self.peers {
             let mut record = peer.process.record();
@@ -267,7 +269,7 @@ impl Network {
         self.world.choose(&self.peers).process.record().may_refuse = true;
     }
 
-    /// Allows either one of these faults in the network, or a failed send.
+    /// Allows a single fault: either one network fault from `faults`, or one failed socket send.
     pub(super) fn allow_one_fault(&mut self, faults: &'static [Fault]) {
         if self.world.choose([true, false]) {
             self.budget = (1, faults);

@@ -72,7 +72,8 @@ pub(crate) const MODELS: &[Model] = &[
 enum State {
     /// The node leads a single-node cluster.
     Leader,
-    /// Like `Leader`, but backup [`OPEN`] has begun, and its thread waits for a chunk request.
+    /// Like `Leader`, but a backup with the ID [`OPEN`] is in progress. The backup thread is
+    /// waiting for the client to request a chunk.
     Backup,
     /// The node follows a leader that never replies.
     Follower,
@@ -252,8 +253,9 @@ fn prepare(event: &'static str, process: Process, sender: Shared<Sender>) -> Opt
     })
 }
 
-/// Races the receiver, as it handles one of the `wanted` requests, against one event. An optional
-/// earlier request gives the other threads work. In `State::Backup`, that is a backup request.
+/// Races one event against the receiver thread, which handles a request that matches `wanted`. The
+/// model may first deliver an earlier request, to give the other threads work. In `State::Backup`,
+/// the earlier request is always a backup request.
 fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
     let suits = |request: &&Request| request.is_for_backup() == (state == State::Backup);
     let earlier = REQUESTS.iter().filter(|_| state != State::Follower);
@@ -297,9 +299,11 @@ fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
     check(world, &mut client, (state, event), &asked);
 }
 
-/// A first client makes a request and leaves. A second client starts a backup, and then makes a
-/// request with the same request ID. A duplicate of the first client's request arrives after any of
-/// these steps, and must not affect the second client. The threads run on a fixed schedule.
+/// Checks that a delayed duplicate of one client's request does not affect a later client.
+///
+/// The first client makes a request and leaves. The second client starts a backup, and then makes a
+/// request that reuses the first client's request ID. The duplicate can arrive after any step of
+/// the second client. The threads run on a fixed schedule.
 fn late_copies(world: &World) {
     let earlier = world.choose(REQUESTS.iter().chain([&LATER_CHUNK]));
     let others = REQUESTS.iter().filter(|request| !request.is_for_backup());
@@ -434,8 +438,8 @@ fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, 
             "{} gets {outcome:?}",
             request.name
         );
-        // Skip this check if a request was sent twice and refused, because the other copy may still
-        // have run.
+        // Skip this check for a refused request that was sent twice: the node may have refused one
+        // copy and run the other.
         if asked[0].0 != asked[asked.len() - 1].0 || asked.len() == 1 || !is_refusal {
             check_effect(world, &process, &(request.ask)(0), &outcome);
         }

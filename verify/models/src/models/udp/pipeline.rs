@@ -58,8 +58,9 @@ struct Follower {
     last: u64,
     /// True if the follower has rejected an entry, and the leader has not yet resent the gap.
     has_conflict: bool,
-    /// `transports` is kept to detect a restart of either node. `handled` counts the messages that
-    /// the follower has processed since it last started.
+    /// `transports` holds the last seen transport of each node; a different transport means that
+    /// the node has restarted. `handled` counts the messages that the follower has processed since
+    /// it last started.
     transports: [Arc<UdpTransport>; 2],
     handled: usize,
 }

@@ -50,8 +50,8 @@ pub(super) fn config(id: u64, has_key: bool) -> UdpConfig {
     config
 }
 
-/// Sets the maximum datagram size and a large receive buffer. In these models, only a node with
-/// this configuration accepts commands that exceed a datagram.
+/// Configures the largest possible datagram size and a large receive buffer. In these models, a
+/// node needs this configuration to accept commands that are larger than one datagram.
 pub(super) fn wide(mut config: UdpConfig) -> UdpConfig {
     (config.max_datagram, config.receive_buffer) = (MAX_DATAGRAM, Some(4 << 20));
     config
@@ -71,8 +71,8 @@ pub(super) enum Port {
     Closed,
     Silent,
     Unreachable,
-    /// A process replies with the number of elections that it has won, or with `None` if its
-    /// release does not report that number.
+    /// A process is listening. Its reply holds the number of elections that it has won, or `None`
+    /// if it runs a release that does not report this number.
     Open(Option<u64>),
 }
 
@@ -83,11 +83,13 @@ pub(super) struct Record {
     pub(super) sent: Vec<Datagram>,
     pub(super) delivered: Vec<Message>,
     pub(super) applied: Vec<Bytes>,
-    /// How often the node has requested a failure detector check, and which addresses were probed.
+    /// How many times the node has requested a failure detector check, and which addresses were
+    /// probed.
     pub(super) checks: usize,
     pub(super) probed: Vec<SocketAddr>,
     pub(super) port: Port,
-    /// The TCP probe port that the probed process advertises, and the state of that port.
+    /// `probe_port` is the TCP port that the probed process advertises for probes. `tcp` is what a
+    /// probe finds at that port.
     pub(super) probe_port: Option<u16>,
     pub(super) tcp: Port,
     /// `round_trip` is how long a probe takes. Each open probe holds a clone of `open_probes`, so
@@ -106,13 +108,14 @@ pub(super) struct Record {
     pub(super) refuses: bool,
     /// Whether half of the send buffer is in use.
     pub(super) is_congested: bool,
-    /// How often `is_congested` may still change. The search tries a change at every poll.
+    /// How many more times `is_congested` may flip. The search tries a flip each time the transport
+    /// polls the socket for congestion.
     pub(super) congestion_changes: u8,
     /// Whether one send failure may still be injected. The search tries it at every send.
     pub(super) may_refuse: bool,
     /// The datagrams whose send has failed.
     pub(super) refused: Vec<Datagram>,
-    /// How many DNS lookups have failed, and how often the key file was read.
+    /// How many DNS lookups have failed, and how many times the key file was read.
     pub(super) failed_lookups: usize,
     pub(super) key_reads: usize,
     /// Whether the node's outgoing Raft messages are passed to the transport, instead of dropped.
@@ -120,7 +123,8 @@ pub(super) struct Record {
     pub(super) has_stopped: bool,
     has_write: bool,
     pub(super) has_apply_work: bool,
-    /// When each of the node's threads next has work, and whether the node is the leader.
+    /// `due` tells when each of the node's threads next has work. `leads` is true if the node is
+    /// the leader.
     pub(super) due: Due,
     pub(super) leads: bool,
     random: u64,
@@ -200,8 +204,9 @@ impl Process {
         Inbox::new(self.node.clone())
     }
 
-    /// Ends the setup. Registers the transport's and the node's locks with the barrier that starts
-    /// the model's threads together, and clears the counterexample diagram.
+    /// Ends the setup, and removes its steps from the counterexample diagram. Also registers the
+    /// transport's lock and the node's lock with the barrier that starts the model's threads
+    /// together.
     pub(super) fn register_locks(&self) {
         let run = &self.fake.world.run;
         run.register_lock(self.udp.clone());

@@ -216,7 +216,8 @@ fn same_port(world: &World) {
         StaleReplies { is_reversed: false },
         StaleReplies { is_reversed: true },
     ];
-    // A node with large datagrams sends each of these fragmented replies as a single fragment.
+    // With `is_wide`, the node uses large datagrams, so even a reply that is sent as a fragmented
+    // message needs only one fragment.
     let (is_read, length, is_wide, round_trips) = world.choose([
         (true, 1, false, 1),
         (true, ASKS_FOR_MEDIUM, false, 2),
@@ -237,8 +238,9 @@ fn same_port(world: &World) {
     let lifetime = LATENCY * (2 * completed + 1);
     let call = if is_read { Client::read } else { Client::call };
     caller.run_earlier_client(client, lifetime, length, call);
-    // If the first call is unfinished, the node sends stale datagrams by itself. If the call has
-    // finished, they can only be network duplicates, so inject those.
+    // If the first client was killed mid-call, the node still sends replies meant for it. If its
+    // call finished, stale replies can only come from duplication in the network, so inject that
+    // fault.
     if completed == round_trips {
         caller.allow(&[STALE]);
     }
@@ -254,8 +256,9 @@ fn other_cluster(world: &World) {
     let (listed, faults) = world.choose([(3, REUSED), (3, IN_OUTAGE), (1, REUSED)]);
     let mut caller = Caller::new(three_nodes(world), listing(&[listed]));
     if listed == 1 {
-        // The first call binds the client to its cluster. While that cluster has a leader, the
-        // client must refuse another cluster, even at its only configured address.
+        // The first call binds the client to its cluster. As long as that cluster has a leader, the
+        // client must reject any other cluster, even one that has taken over the only address in
+        // the client's configuration.
         caller.write(1);
         if world.choose([false, true]) {
             // A snapshot request goes only to node 1. If another cluster answers there, the client
@@ -265,8 +268,9 @@ fn other_cluster(world: &World) {
             return caller.finish();
         }
         if world.choose([false, true]) {
-            // After each lost datagram, the client tries the reused address again. The idle time
-            // between calls must not count as time during which its own cluster was unreachable.
+            // After each lost datagram, the client retries the address that another cluster has
+            // taken over. When the client decides whether its own cluster is gone, it must not
+            // count the idle time between calls as an outage.
             for faults in [faults, &[Lost], &[Lost]] {
                 caller.allow(&[faults]);
                 caller.write(1);

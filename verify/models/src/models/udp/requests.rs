@@ -91,8 +91,8 @@ fn refusals_of_other(world: &World, role: &str) {
     }
     for ask in asks {
         use AnyAsk::{Change, ForceChange, Move};
-        // A stopped node answers a new membership change with `Undecided`, just as it answers a
-        // change that was pending when it stopped.
+        // A stopped node answers every membership change with `Undecided`, whether the request
+        // arrived before or after the stop.
         let is_change = matches!(ask, Change(_) | ForceChange(_) | Move { .. });
         let expected = if role == "stopped" && is_change {
             &Outcome::Undecided
@@ -209,8 +209,8 @@ fn silent_client(world: &World) {
             .drain(..)
             .map(|datagram| datagram.bytes.len()),
     );
-    // Each request triggers one datagram. Each leader query gets a small reply of its own, and also
-    // triggers another handshake if a fragmented reply is waiting.
+    // Each copy of the request causes the node to send one datagram. Each leader query gets one
+    // small reply, and also makes the node resend the handshake if a fragmented reply is waiting.
     let handshakes = copies + queries * usize::from(answer(&question).len() > SAFE_DATAGRAM);
     assert!(
         sent.len() == handshakes + queries && sent.iter().all(|length| *length <= SAFE_DATAGRAM),
@@ -262,8 +262,9 @@ fn limits(world: &World) {
             }
         }
         "replies" => {
-            // No client sends acks, so the replies stay in memory, where only eight fit. The ninth
-            // client gets `Busy`, but the first can still replace its own pending reply.
+            // No client sends acks, so the node has to keep every reply, and it has memory for only
+            // eight. The ninth client therefore gets `Busy`. A new request from the first client is
+            // still accepted, because the new reply replaces that client's old one.
             let long = read(LONGEST - 100);
             for (port, xid) in (1..=9).chain([1]).zip(10..) {
                 client.address.set_port(port);
@@ -276,8 +277,9 @@ fn limits(world: &World) {
             assert!(client.call(read(LONG)) == value(LONG), "the memory is free");
         }
         "clients" => {
-            // The node remembers which clients have completed a handshake. Forty stay below the
-            // limit on such clients, which a unit test of the transport covers.
+            // The node remembers a limited number of clients that have completed a handshake. The
+            // 40 clients here are within that limit; a unit test of the transport covers the limit
+            // itself.
             let new = (1..=40).map(|port| (port, true));
             for (port, has_handshake) in new.chain([(1, false), (2, false)]) {
                 client.address.set_port(port);

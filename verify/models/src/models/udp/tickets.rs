@@ -145,8 +145,8 @@ fn waits(world: &World) {
             let questions = (0..count).map(|n| sender.outgoing(at(0), address(NODE), &[n]));
             let question = Vec::from_iter(questions)[usize::from(count) - 1];
             let latest = count.saturating_sub(WAITING)..count;
-            // Waiting datagrams expire after a second, except the one that triggered the ticket
-            // request that is being answered.
+            // A datagram that waits for a ticket expires after one second. The last datagram is an
+            // exception, because the node is answering the ticket request sent for that datagram.
             let latest = latest.filter(|n| delay < 1000 || *n == count - 1);
             assert_eq!(
                 answer(at(delay), question, &mut sender, &mut node),

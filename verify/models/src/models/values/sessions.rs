@@ -226,8 +226,8 @@ fn reply_bytes(world: &World) {
     for _ in 1..=5 {
         replica.handle(1, &open(1000));
     }
-    // Of these three large replies, only session 1's still counts against the limit. Session 5 is
-    // closed, and session 2 has acknowledged its large reply.
+    // Sessions 5, 2 and 1 each get a large reply, but only session 1's reply still counts against
+    // the limit at the end. By then, session 5 is closed and session 2 has acknowledged its reply.
     let large = MAX_REPLY_BYTES / 8 * 5;
     for request in [
         call(5, 1, 1, large),

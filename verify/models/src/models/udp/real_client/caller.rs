@@ -39,11 +39,12 @@ pub(super) struct Caller {
     client: Client,
     system: FakeSystem,
     number: u8,
-    /// The numbers of the commands that succeeded, and of those whose error says they did not run.
+    /// Commands by call number: `done` lists those that succeeded, and `denied` lists those whose
+    /// error says that they did not run.
     done: Vec<u8>,
     denied: Vec<u8>,
-    /// When the previous call ended, if it was a successful command. The client then knew the
-    /// leader.
+    /// The time at which the previous call ended, if that call was a successful command. Success
+    /// shows that the client knew the leader at that time.
     settled: Option<Time>,
 }
 
@@ -132,8 +133,9 @@ impl Caller {
         self.ask(1);
     }
 
-    /// Makes a read with a large, fragmented reply. Several nodes may start to send that reply, but
-    /// only one running node may send more than half of it (a few send windows).
+    /// Makes a read with a large, fragmented reply, and checks that the reply is not sent twice.
+    /// Several nodes may start sending it, but at most one of those still running may get past the
+    /// halfway point, which is a few send windows in.
     pub(super) fn read_long(&mut self) {
         self.system.state().site.fragment_bytes.clear();
         self.settled = None;
@@ -262,7 +264,8 @@ impl Caller {
         let datagrams = if is_settled && length < LONG {
             2
         } else {
-            // Allow acks for two copies of a large reply, which starts over if its sender stops.
+            // Allow enough acks to receive a large reply twice, because the reply starts over if
+            // the node that sends it stops.
             let transfers = if length == ASKS_FOR_LONG { 2 } else { 0 };
             let acks = transfers * PADDING.div_ceil(SAFE_DATAGRAM);
             limit(DATAGRAMS) * length.div_ceil(SAFE_DATAGRAM) as u32 + acks as u32

@@ -92,8 +92,9 @@ impl Fault {
         if self == Fault::Held {
             site.held.push((site.ended_calls + 2, datagram));
         }
-        // After a restore, this fault may hit the new cluster's first reply. The client's `ABSENCE`
-        // wait then starts only when it next tries that address, so allow extra time.
+        // If this fault follows a restore from backup, it may drop the new cluster's first reply.
+        // The client waits for `ABSENCE` before it switches clusters, and that wait then starts
+        // only when it retries the address. Allow time for the retry and the wait.
         let follows_restore = matches!(site.faults[..], [(_, Fault::Restore), _]);
         let wait = follows_restore.then_some(3 * RETRY + ABSENCE);
         self.change(site) + wait.unwrap_or_default()

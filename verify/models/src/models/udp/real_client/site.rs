@@ -46,8 +46,8 @@ pub(super) struct Site {
     /// Datagrams that are held back, each with the value of `ended_calls` at which it is released.
     pub(super) held: Vec<(u8, Datagram)>,
     pub(super) ended_calls: u8,
-    /// The time at which the current client is killed. Set only while running an earlier client
-    /// whose port the client under test will reuse.
+    /// When the running client will be killed. This is set only while the model runs a predecessor
+    /// of the client under test on the same port.
     pub(super) killed_at: Option<Time>,
     /// Every datagram that the nodes sent to the earlier client on the same port.
     pub(super) for_earlier_client: Vec<Datagram>,
@@ -68,7 +68,8 @@ pub(super) struct Site {
     pub(super) faults: Vec<(Time, Fault)>,
     /// The time at which all faults so far have worn off, so that the client can reach a leader.
     pub(super) calm_from: Time,
-    /// The session of the latest command, and whether a fault has ended a session.
+    /// `session` is the session ID in the client's latest command. `has_ended_session` is true once
+    /// an injected fault has ended a session.
     pub(super) session: Option<u64>,
     pub(super) has_ended_session: bool,
     /// The datagrams and "port closed" errors that are waiting in the client's socket.
