@@ -479,10 +479,9 @@ impl Write for Open {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let data = &data[..data.len().min(fitting)];
-        // Also record the state in which a kill has left this write half done. A real kill tears a
-        // write only at a page boundary, but we tear it wherever it lies, because different earlier
-        // data could have shifted it across a boundary. Only a small write at offset 0 can never
-        // cross one.
+        // Also record a crash state in which only half of this write happened. A real kill tears a
+        // write only at a page boundary. But with other record sizes, almost any write could span a
+        // boundary, so tear every write except a small one at offset 0.
         if let Some(steps) = disk
             .steps
             .as_mut()

@@ -81,7 +81,7 @@ pub(super) struct Circumstances {
     pub(super) has_work: bool,
     pub(super) has_run_timers: bool,
     pub(super) may_have_request: bool,
-    /// The thread that has called the user's state machine, if that call has not returned.
+    /// The thread that is currently inside the user's state machine, if any.
     pub(super) in_state_machine: Option<Thread>,
     pub(super) has_stopped_early: bool,
     pub(super) has_unjoined_threads: bool,
@@ -354,11 +354,10 @@ impl Background {
 
     /// Called just before the node stops because its last `Node` handle was dropped.
     ///
-    /// A user's thread often drops the last handle unintentionally, by exiting. That is normally
-    /// harmless if the node has no disk or apply thread, because `propose` then applies each
-    /// command before returning. But when the search delays replies, the node would stop with
-    /// commands still pending, which could fail the check. So this function first waits for the
-    /// delayed replies.
+    /// A user's thread often drops the last handle unintentionally, by exiting. On a node where
+    /// `propose` applies each command before returning, that normally loses nothing. But if the
+    /// search delays the followers' replies, commands cannot commit yet, and stopping the node
+    /// would fail them. This function therefore waits for the delayed replies first.
     fn before_drop(&self, run: &Run) {
         if stages::has_late_replies() && self.parts.caller_applies() {
             let view = locked(&self.state).view;

@@ -290,8 +290,9 @@ impl Cluster {
 
     /// Collects the pending work, outgoing messages and failure detector probes of `members[at]`.
     ///
-    /// Call this right after one of the node's critical sections. Loom cannot see the data that is
-    /// accessed here, so only the node's lock orders this call relative to other threads.
+    /// Call this right after one of the node's critical sections. Loom does not track the data that
+    /// is accessed here, so it would not explore races on that data. Directly after a critical
+    /// section, the accesses are reordered together with that section.
     fn collect(&mut self, at: usize) {
         let Member { id, host, .. } = &self.members[at];
         self.due[at] = host.due();
@@ -409,7 +410,7 @@ impl Cluster {
         self.reports.iter().any(|(asker, _)| *asker == id)
     }
 
-    /// Removes and returns an undelivered report for node `id` that a peer has exited.
+    /// Takes the next "peer has exited" report that is waiting to be delivered to node `id`.
     pub(crate) fn take_report(&mut self, id: u64) -> Option<ProcessCheck> {
         let place = self.reports.iter().position(|(asker, _)| *asker == id)?;
         Some(self.reports.remove(place).1)

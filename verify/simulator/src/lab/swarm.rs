@@ -23,7 +23,7 @@
 //!   that returns with its old storage must not append to its old log.
 //! - Backups, persisted applied indexes (`Bookmark`) and the registry of data directories match the
 //!   result of replaying the committed entries.
-//! - Client queries and failed operator commands do not depose the leader.
+//! - Clients' reports of an unresponsive leader, and failed operator commands, do not depose it.
 //!
 //! A query or failed command may still depose the leader in these cases:
 //! - A promotion relies on the learner's last reply, which may be three election timeouts old.

@@ -53,9 +53,8 @@ impl Machine {
         node.preempted.0.insert(number, (thread, Box::new(step)));
     }
 
-    /// Runs `body` as the critical section in which a thread reports work that it did outside the
-    /// lock, and then does the new work that `body` returns. The thread may be preempted before
-    /// either step.
+    /// Reports a finished job, such as a disk write, in two steps: runs `body` under the lock, then
+    /// carries out the `Work` that it returns. The thread may be preempted before each step.
     pub(crate) fn report(
         &mut self,
         context: &mut Context,

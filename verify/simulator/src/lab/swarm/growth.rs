@@ -71,8 +71,8 @@ impl Swarm {
             let time = self.pause(&[5, 100]);
             self.work_for(time);
         }
-        // Run `endure_faults` only rarely, because it is slow. It may promote any learner, so every
-        // node in service must be safe to promote.
+        // `endure_faults` may promote any learner, so call it only if all nodes in service are safe
+        // to promote. It is slow, so even then call it in only one run out of ten.
         let is_ready = |id| self.fleet.offline.contains(&id) || self.may_promote(id);
         if self.sim.ids().all(is_ready) && self.one_in(10) {
             self.endure_faults();

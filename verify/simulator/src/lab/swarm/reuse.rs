@@ -31,9 +31,9 @@ pub(super) struct Predecessor {
     /// The commit index when the node ID was reused. The new node can safely be restarted or
     /// promoted once it has stored the log up to this index.
     replaced_at: u64,
-    /// Any peer whose log reaches this index can tell the new node from its predecessor. By this
-    /// index, the log has either registered the predecessor's data directory or removed the
-    /// predecessor.
+    /// A peer whose log reaches this index cannot mistake the new node for its predecessor. Such a
+    /// peer knows either the ID of the predecessor's data directory, or that the predecessor was
+    /// removed.
     distinct_from: u64,
     /// Whether the predecessor was ever a voter while it could be confused with the new node. The
     /// two can be told apart only if the predecessor's data directory is registered and the new
