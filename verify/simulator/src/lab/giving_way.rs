@@ -10,8 +10,10 @@
 
 mod cells;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use biglock::raft::{GaveUp, Raft, Role};
 use biglock::{NodeId, Time};
 use biglock_doubles::sweep;
 
@@ -113,6 +115,8 @@ fn voters_return(seed: u64, state: Part, returning: usize) {
 struct Run {
     sim: Sim,
     cell: Cell,
+    /// The leaders that have stepped down because of a hung disk, in order.
+    step_downs: Vec<NodeId>,
 }
 
 type Verdict = Result<(), String>;
@@ -148,7 +152,11 @@ impl Run {
             (machine.features.checks_files, machine.features.log_memory) = (true, None);
             machine.features.ordered_succession = is_ordered;
         }
-        let mut run = Run { sim, cell };
+        let mut run = Run {
+            sim,
+            cell,
+            step_downs: Vec::new(),
+        };
         run.repair(|_| true);
         run.sim.start_all();
         let mut cluster = Cluster::of(run.sim);
@@ -167,7 +175,7 @@ impl Run {
             assert!(lagging.iter().all(|id| end(id) < first), "the log suffices");
         }
         let sim = cluster.sim;
-        Run { sim, cell }
+        Run { sim, ..run }
     }
 
     /// Injects this case's log, file and state machine faults, and restarts the `lagging` nodes.
@@ -203,7 +211,7 @@ impl Run {
     fn judge(&mut self) -> Verdict {
         let (cell, term) = (self.cell, self.term());
         if cell.load == Load::IdleAtFirst {
-            self.sim.run_for(TIMEOUT * 15);
+            self.run_for(TIMEOUT * 15);
         }
         if cell.must_answer() {
             self.expect_answers(cell.patience(), "during the fault")?;
@@ -228,7 +236,7 @@ impl Run {
         let (cell, to) = (self.cell, self.cell.place.node());
         if let Some(leader) = self.sim.leader().filter(|&leader| leader != to) {
             self.sim.force_transfer(leader, to).expect("it is a voter");
-            self.sim.run_for(TIMEOUT);
+            self.run_for(TIMEOUT);
         }
         if cell.must_answer_under_any_leader() {
             return self.expect_answers(SOON * times, "after a transfer");
@@ -241,8 +249,7 @@ impl Run {
 
     fn judge_lasting_fault(&mut self) -> Verdict {
         let cell = self.cell;
-        self.pass(LONG / 2);
-        let terms = self.new_terms_within(LONG / 2);
+        let terms = self.new_terms_late_in_the_fault()?;
         // Step-downs back off exponentially. So in the second half of the fault, each of the three
         // nodes may step down once more, and split votes may use up further terms.
         let limit = if cell.looks_like_one_hung_volume() {
@@ -260,6 +267,40 @@ impl Run {
             self.expect_answers(2 * LONG, "when only the leader still has the fault")?;
         }
         Ok(())
+    }
+
+    /// Lets the fault last for `LONG`, and returns the number of new terms in the second half.
+    ///
+    /// If the case allows each node one step-down at any time, and such a step-down may have caused
+    /// those terms, extends the fault and counts again.
+    fn new_terms_late_in_the_fault(&mut self) -> Result<u64, String> {
+        loop {
+            let earlier = self.step_downs.len();
+            self.pass(LONG / 2);
+            let terms = self.new_terms_within(LONG / 2);
+            if !self.cell.allows_one_step_down_per_node() {
+                return Ok(terms);
+            }
+            let nodes = &self.step_downs;
+            let are_distinct = BTreeSet::from_iter(nodes).len() == nodes.len();
+            demand(are_distinct, format!("a node steps down twice: {nodes:?}"))?;
+            if terms == 0 || nodes.len() == earlier {
+                return Ok(terms);
+            }
+        }
+    }
+
+    /// Runs the simulation, and records each leader that steps down because of a hung disk.
+    fn run_for(&mut self, time: Duration) {
+        let mut leader = None;
+        self.sim.run_until(time, |sim| {
+            let role = leader.and_then(|id| sim.raft(id)).map(Raft::role);
+            if matches!(role, Some(Role::Follower(it)) if it.gave_up == Some(GaveUp::StuckDisk)) {
+                self.step_downs.extend(leader);
+            }
+            leader = sim.leader();
+            false
+        });
     }
 
     /// The highest term that a user can see.
@@ -290,7 +331,7 @@ impl Run {
         let leader = self.sim.leader().unwrap_or(FIRST);
         let write = |_| self.sim.propose(leader, vec![0; size]).ok();
         let tickets = (0..count).filter_map(write).collect();
-        self.sim.run_for(TIMEOUT);
+        self.run_for(TIMEOUT);
         tickets
     }
 
@@ -311,5 +352,26 @@ impl Run {
             }
         }
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With this seed, the leader's slow operations overlap for long enough only after a snapshot
+    /// has shifted them, about a minute into the fault.
+    #[test]
+    fn a_leader_may_step_down_late_if_its_files_and_state_machine_are_slow() {
+        let cell = Cell {
+            files: Part::IsSlow,
+            state: Part::IsSlow,
+            load: Load::Overload,
+            returns: Return::ByTransfers,
+            ..Cell::HUNG_FILES_EVERYWHERE
+        };
+        let mut run = Run::new(328_534_374 << 16 | 265, cell);
+        assert_eq!(run.judge(), Ok(()));
+        assert_eq!(run.step_downs.first(), Some(&FIRST));
     }
 }

@@ -131,6 +131,15 @@ impl Cell {
         self.log == Part::Works && self.files != Part::Works && self.state == Part::Hangs
     }
 
+    /// Whether each node may step down once, at any time during the fault.
+    ///
+    /// A slow file access and a slow state machine call look like a hung volume only if they
+    /// overlap for long enough, which depends on when each one starts. After one step-down, the
+    /// node's backoff is longer than a slow operation, so it must not step down again.
+    pub(super) fn allows_one_step_down_per_node(self) -> bool {
+        self.log == Part::Works && self.files == Part::IsSlow && self.state == Part::IsSlow
+    }
+
     /// The deadline for answering a write, in election timeouts.
     pub(super) fn patience(self) -> u32 {
         match self.returns {
