@@ -7,6 +7,7 @@ use biglock_launcher::Signal;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
+use crate::identity::registered;
 use crate::process::{Program, biglock, run, status};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -38,6 +39,8 @@ fn a_node_warns_with_events_and_with_a_filter_for_other_targets() {
         };
         let nodes = [1, 2].map(start);
         let mut lines = nodes[1].error_lines_until(&["chmod 600"]);
+        // A node that is removed before it knows its cluster reports that it is no member instead.
+        registered(&cluster, 2);
         // The library warns of this while the node runs.
         let servers = format!("--servers={}", cluster.servers(2));
         let remove = ["members", "remove", "2", "--force", "--timeout-ms=30000"];
