@@ -9,6 +9,7 @@ pub(super) mod leader;
 pub(super) mod log;
 pub(super) mod lost_logs;
 pub(super) mod measures;
+mod member_lists;
 pub(super) mod metrics;
 pub(super) mod status;
 pub(super) mod trace;

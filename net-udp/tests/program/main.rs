@@ -16,6 +16,7 @@ mod host_names;
 mod identity;
 mod largest_values;
 mod lost_leader;
+mod member_lists;
 mod members;
 mod metrics;
 mod node;

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 
 use biglock::kv::KvStore;
-use biglock::node::{Job, Leadership, NodeState, Reply, WaiterKind};
+use biglock::node::{Events, Job, Leadership, NodeState, Reply, WaiterKind};
 use biglock::raft::{
     ClusterId, Log, Members, Mismatch, Payload, RegistryAt, Settings, Snapshot, SnapshotHead,
     WriteId,
@@ -46,6 +46,8 @@ pub(super) struct Checks {
     /// Whether the test has introduced a data directory or messages from another cluster. If so,
     /// warnings about identity mismatches are expected.
     pub(super) has_foreign_nodes: bool,
+    /// Whether the test has given the machines different lists of initial members.
+    pub(super) has_unequal_lists: bool,
     /// Whether all faults have ended, so that every call must succeed.
     pub(super) is_calm: bool,
     /// Whether to run the [lookahead checks](super::lookahead), which try hypothetical events on
@@ -307,6 +309,16 @@ impl Checks {
             assert!(
                 self.has_foreign_nodes || ((lags || returns) && !self.is_calm),
                 "{id} warns without a reason that {other} {why}"
+            );
+        }
+    }
+
+    /// Checks that no node of a correctly configured cluster warns about the initial members.
+    pub(super) fn check_member_list_warning(&self, id: NodeId, events: &Events) {
+        if let Some(warning) = events.member_list_warning() {
+            assert!(
+                self.has_unequal_lists,
+                "{id} warns without a reason that {warning}"
             );
         }
     }

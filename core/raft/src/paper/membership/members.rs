@@ -38,7 +38,8 @@ pub enum Change {
     ///
     /// The node needs an empty storage and **an ID that the cluster has never used**. A former
     /// member's ID is not refused, but is unsafe: until the new node has caught up, it can vote or
-    /// campaign as that member. This can elect a second leader and lose committed entries.
+    /// campaign as that member. This can elect a second leader and lose committed entries. The
+    /// leader logs a warning, unless it has compacted the former voter's removal.
     AddLearner {
         /// The ID of the node to add.
         id: NodeId,
