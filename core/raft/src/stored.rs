@@ -207,19 +207,30 @@ impl fmt::Display for OtherMembers {
         } else {
             write!(f, ", and its configuration names {told}")?;
         }
+        f.write_str(": the initial member lists must be equal, and editing one adds no member. ")?;
         f.write_str(match began {
-            Some(began) if began.is_empty() => ": configure it to join again",
-            Some(_) => {
-                ": configure the members it first started with; the log has all later changes"
+            Some(began) if began.is_empty() => "To restart this node, configure it to join again",
+            // Returning to the first list is not always safe. The edit may have corrected a short
+            // list, or other nodes may have bootstrapped a second cluster from the edited one.
+            Some(_) if *has_promised => {
+                "Keep this storage, and first compare the members of all nodes. If others were \
+                 first started with a different list, two leaders are possible: if those nodes \
+                 serve your data, leave this one stopped and replace it, and otherwise stop them \
+                 for good. To restart this node, configure the members it first started with; the \
+                 log has all later changes"
             }
-            None => ": configure the members that its log names",
+            Some(_) => {
+                "If the other nodes have this node's first list, configure the members it first \
+                 started with"
+            }
+            None => "To restart this node, configure the members that its log names",
         })?;
         f.write_str(if *has_promised {
-            "; to start a new node instead, use a new storage and an ID that no node of this \
-             cluster has had"
+            ". To add a node, start it as joining, and use a new storage and an ID that no node of \
+             this cluster has had"
         } else {
-            "; if the initial members were wrong, remove its storage: it contains no vote and no \
-             entry, so no other node relies on it"
+            ". If the first list was wrong, and this node has never run with another storage, \
+             remove its storage: it contains no vote and no entry, so no other node relies on it"
         })
     }
 }

@@ -70,8 +70,10 @@ pub(super) fn read(input: &mut dyn Read) -> Result<Map, RestoreError> {
 fn unreadable(why: io::Error) -> RestoreError {
     let message = match why.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => {
-            "the key-value snapshot is damaged: start the node with an empty storage and a new \
-             id, and let the leader send it one"
+            "the key-value snapshot is damaged, or another state machine wrote it: keep this \
+             storage, and check that it belongs to this program. If the other nodes serve your \
+             data, replace this node, using a new ID and a new storage; otherwise recover from \
+             another node's storage, or restore a backup"
         }
         _ => "the key-value snapshot cannot be read: check the disk",
     };

@@ -113,7 +113,9 @@ fn a_node_restarts_only_with_its_founding_members() {
             why.contains("first started with the members 1, 2, 3, and"),
             "{why}"
         );
-        assert!(why.contains(expected), "{why}");
+        for words in [expected, "must be equal", "adds no member", "first compare"] {
+            assert!(why.contains(words), "{why}");
+        }
         assert!(
             why.contains("configure the members it first started with"),
             "{why}"

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use biglock_udp::{Keys, query_status_with_keys};
 
-use crate::cluster::{Cluster, PATIENT};
+use crate::cluster::{Cluster, PATIENT, node_command};
 use crate::process::{Program, run, run_until, until};
 
 /// Waits until all nodes know the folders of the others.
@@ -64,6 +64,27 @@ fn a_node_without_its_folder_is_refused_until_it_is_added_again() {
     assert!(added.stdout.lines().last().unwrap().contains("voter"));
     let ended = run(&["get", "a", &servers, "--timeout-ms=30000"]);
     assert_eq!(ended.stdout, "1\n");
+}
+
+#[test]
+fn the_advice_of_the_last_good_node_brings_the_data_back() {
+    let mut cluster = Cluster::start(3);
+    cluster.expect(&["put", "a", "1"], "");
+    registered(&cluster, 3);
+    cluster.nodes.truncate(1);
+    let without_volumes = [2, 3].map(|id: usize| {
+        let (listen, empty) = (&cluster.addresses[id - 1], cluster.data(10 + id));
+        Program::start_node(&mut node_command(id, listen, &cluster.servers(3), &empty))
+    });
+    let advice = [
+        "Keep every data directory",
+        "Start those nodes with the data directories that they had",
+    ];
+    wait_for_status(&cluster.addresses[0], &advice);
+
+    drop(without_volumes);
+    let _with_volumes = [2, 3].map(|id| start(&cluster, id, &PATIENT));
+    cluster.expect(&["get", "a"], "1\n");
 }
 
 #[test]

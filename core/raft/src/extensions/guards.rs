@@ -129,8 +129,9 @@ impl Raft {
             Some(mismatch) if !is_ready && !self.replies(id, now) => {
                 let why = format!(
                     "{id} {mismatch}, so it cannot catch up, and as a voter it could stop the \
-                     cluster: check its address, or remove it and add a joining node \
-                     (`Config::joining` or `--join`) with a new ID and an empty storage"
+                     cluster: keep its storage, which may hold other data, and check its address; \
+                     or remove it, and add a joining node (`Config::joining` or `--join`) with a \
+                     new ID and a new storage"
                 );
                 Err(ChangeRefused::Address { why })
             }

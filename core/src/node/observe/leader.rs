@@ -133,30 +133,57 @@ impl fmt::Display for NoLeader {
                     write!(f, "{semicolon}{id} {why}")?;
                     semicolon = "; ";
                 }
-                let any = |what| all.values().any(|why| *why == what);
-                f.write_str(if any(Mismatch::ThisLost) {
-                    // The node may have been started from an outdated copy of its data directory.
-                    // Do not advise returning to the original directory. The original lacks any
-                    // votes cast since the switch, so the cluster rejects it too.
-                    ". Remove this node from the cluster, and add a node with a new ID and an \
-                     empty data directory"
-                } else if any(Mismatch::ThisFolder) {
-                    ". Start this node with the data directory that it had; if that is lost, \
-                     remove the node from the cluster, and add a node with a new ID and an empty \
-                     data directory"
-                } else if any(Mismatch::NoMember) {
-                    ". To make it a member, start it as a joining node with a new ID and an empty \
-                     data directory, and add it to the cluster"
-                } else {
-                    // An initial member that has never run has no predecessor, so it keeps its ID.
-                    // The new cluster may also need its vote to elect the first leader.
-                    ". To join that cluster, this node needs an empty data directory and a new ID \
-                     (an initial member that has never run there keeps its ID); otherwise check \
-                     the addresses of the nodes"
-                })
+                write_remedy(f, all)
             }
         }
     }
+}
+
+/// Writes what the operator should do about the mismatches. A node cannot tell which side has the
+/// real data: if a majority has lost its directories, the last good node is the one that is
+/// refused. So every remedy keeps the directories, and makes a replacement depend on a check.
+fn write_remedy(f: &mut fmt::Formatter<'_>, all: &BTreeMap<NodeId, Mismatch>) -> fmt::Result {
+    let any = |what: Mismatch| all.values().any(|why| *why == what);
+    let replace = "remove the node from the cluster, and add a node with a new ID and a new data \
+                   directory";
+    let join = "start a joining node with a new ID and a new data directory, and add it";
+    f.write_str(". Keep every data directory, because any of them may hold the only copy. ")?;
+    if any(Mismatch::ThisLost) {
+        // The node may have been started from an outdated copy of its data directory. Do not advise
+        // returning to the original directory. The original lacks any votes cast since the switch,
+        // so the cluster rejects it too.
+        write!(
+            f,
+            "Stop this node. If the others serve your data, {replace}"
+        )?;
+    } else if any(Mismatch::ThisFolder) {
+        write!(
+            f,
+            "Start this node with the data directory that it had. If that is lost and the others \
+             serve your data, {replace}"
+        )?;
+    } else if any(Mismatch::NoMember) {
+        write!(
+            f,
+            "If this is an initial member, look for a warning about the member lists on the other \
+             nodes. Otherwise, if they serve your data, {join}"
+        )?;
+    } else if any(Mismatch::OtherCluster) {
+        // An initial member that has never run has no predecessor, so it keeps its ID. The new
+        // cluster may also need its vote to elect the first leader.
+        write!(
+            f,
+            "Check the addresses of the nodes, and start each with the data directory that it \
+             had. To join the other cluster, if it serves your data, {join} (an initial member \
+             that has never run there keeps its ID and its member list)"
+        )?;
+    } else {
+        f.write_str("Start those nodes with the data directories that they had")?;
+    }
+    f.write_str(
+        ". If no majority can be started with your data, stop all nodes, and see \
+         `biglock recover --help`",
+    )
 }
 
 impl fmt::Display for Votes {

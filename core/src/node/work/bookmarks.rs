@@ -263,8 +263,9 @@ fn check_fit(place: &Place, sessions: &Sessions, raft: &Raft) -> Result<(), Resu
     }
 }
 
-const REMEDY: &str = "start the node with the state that belongs to its storage, or with an empty \
-                      state, which it rebuilds from its snapshot and its log";
+const REMEDY: &str = "keep this state, and start the node with a state and a storage that belong \
+                      together. If the storage is the right one, you can move the state aside and \
+                      start with an empty state, which the node rebuilds from its snapshot and log";
 
 /// Why a node cannot start with the state that its state machine has
 /// [on disk](crate::StateMachine#a-state-on-disk). That state was not changed.
@@ -293,8 +294,9 @@ pub enum ResumeError {
     #[error(
         "the state machine is ahead of the log: it has applied entry {state}, and the log ends at \
          entry {log}. The storage is new, or older than the state: start the node with the \
-         storage that belongs to this state. If that storage is lost, remove the node from its \
-         cluster, and add a node with a new ID, an empty storage and an empty state"
+         storage that belongs to this state. If that storage is lost, keep the state, which may be \
+         the only copy. Only if the other nodes serve your data, remove the node from its \
+         cluster, and add a node with a new ID, a new storage and a new state"
     )]
     #[non_exhaustive]
     Ahead {
@@ -305,7 +307,7 @@ pub enum ResumeError {
     },
     /// The state belongs to another cluster, which may be the one that this cluster was restored or
     /// recovered from. A state from before a recovery is accepted only while its last entry is in
-    /// the log. Start with an empty state instead, which the node rebuilds.
+    /// the log. Move it aside and start with an empty state, which the node rebuilds.
     #[error(
         "the state machine belongs to another cluster: its cluster ID is {:016x}, but the log's \
          is {:016x} (a state from before a restore or recovery has the former ID); {REMEDY}",

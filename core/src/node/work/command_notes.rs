@@ -177,8 +177,9 @@ impl CommandNotes {
             "this node has run that command before, but it is no `{name}` any more ({error}), so \
              the command type has changed. The log is intact: start the former version of the \
              program, and add a variant instead of changing one. But if you have just returned \
-             from a version that skipped your commands, delete the file commands.biglock in the \
-             data directory: this node then skips the commands of that version"
+             from a version that skipped your commands, keep a copy of the data directory, and \
+             delete the file commands.biglock in the original: this node then skips the commands \
+             of that version, and their effects are lost"
         )
         .into())
     }

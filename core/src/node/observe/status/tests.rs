@@ -79,17 +79,22 @@ fn a_mismatch_has_a_remedy_that_works() {
         // After a copy was used, the folder that it had is refused, too.
         (
             Mismatch::ThisLost,
-            "Remove this node from the cluster, and add a node with a new ID",
+            "If the others serve your data, remove the node from the cluster, and add a node",
         ),
         (
             Mismatch::NoMember,
-            "start it as a joining node with a new ID",
+            "if they serve your data, start a joining node with a new ID",
         ),
-        (Mismatch::OtherCluster, "check the addresses of the nodes"),
+        (Mismatch::OtherCluster, "Check the addresses of the nodes"),
+        (Mismatch::OtherFolder, "Start those nodes with the data"),
+        (Mismatch::OtherLost, "Start those nodes with the data"),
     ] {
         let text = NoLeader::Mismatched(BTreeMap::from([(NodeId(1), why)])).to_string();
-        for words in [remedy, "a new ID", "an empty data directory"] {
+        for words in [remedy, "Keep every data directory", "biglock recover"] {
             assert!(text.contains(words), "{text}");
         }
+        assert!(!text.contains("empty"), "{text}");
+        let is_peer_at_fault = matches!(why, Mismatch::OtherFolder | Mismatch::OtherLost);
+        assert_eq!(text.contains("a new ID"), !is_peer_at_fault, "{text}");
     }
 }

@@ -35,8 +35,8 @@ pub struct Members {
 enum Action {
     /// Add a node that was started with `biglock node --join`
     ///
-    /// The node needs an empty data directory and an ID that the cluster has never used, even if it
-    /// replaces a removed node.
+    /// The node needs a new data directory and an ID that the cluster has never used, even if it
+    /// replaces a removed node. Keep that node's directory until the new one serves your data.
     ///
     /// The node joins as a non-voting learner, and is promoted to voter once it has caught up with
     /// the log. If the node does not respond yet, the command retries until the timeout. After the
@@ -167,7 +167,7 @@ fn relocate(cluster: &Cluster, client: &mut Client, node: &Peer) -> anyhow::Resu
     let (members, _) = client.members()?;
     ensure!(
         members.contains_key(&id),
-        "it is not a member: add it with {}; a node that was removed needs a new ID and an empty \
+        "it is not a member: add it with {}; a node that was removed needs a new ID and a new \
          data directory",
         hint(cluster, "add", node)
     );
@@ -289,8 +289,10 @@ fn make_voter(
         // cluster has the number 1 by default.
         ensure!(
             status.members.is_empty() && status.learners.is_empty(),
-            "it already has members, from another cluster or from before it was removed: start it \
-             with --join, an --id that this cluster has never used, and an empty --data directory"
+            "it already has members, from another cluster or from before it was removed. Its data \
+             directory may hold the only copy of that data, so keep it. If the cluster in \
+             --servers has your data, start a node with --join, an --id that this cluster has \
+             never used, and a new --data directory"
         );
         client.change_members(learner)?;
     }
