@@ -99,6 +99,11 @@ impl Requester {
         self.io.now()
     }
 
+    /// The random number that identifies this client.
+    pub(super) fn client_id(&self) -> u64 {
+        self.state.id
+    }
+
     pub(super) fn config(&self) -> &ClientConfig {
         &self.state.config
     }

@@ -169,6 +169,7 @@ fn a_session_that_may_expire_during_a_call_is_replaced_first() {
         let (sender, receiver) = mpsc::channel();
         // The requests that opened a session, and whether a close request has arrived.
         let (mut opens, mut closing) = (Vec::new(), false);
+        let mut first_sequence = None;
         let server = fake_node(1, move |ClientRequest { xid, ask, .. }| {
             let AnyAsk::Session(ask) = ask else {
                 assert_eq!(ask, AnyAsk::Members);
@@ -184,10 +185,11 @@ fn a_session_that_may_expire_during_a_call_is_replaced_first() {
                 }
                 SessionRequest::Call {
                     session, sequence, ..
-                } => (
-                    format!("call {sequence} in {session}"),
-                    SessionReply::Done(done()),
-                ),
+                } => {
+                    let number = 1 + sequence - *first_sequence.get_or_insert(sequence);
+                    let what = format!("call {number} in {session}");
+                    (what, SessionReply::Done(done()))
+                }
                 SessionRequest::Close { session } => {
                     // The first one is lost.
                     if !std::mem::replace(&mut closing, true) {
@@ -214,7 +216,7 @@ fn a_session_that_may_expire_during_a_call_is_replaced_first() {
     let lives_on = asks(Duration::from_secs(10_000));
     assert_eq!(lives_on, ["open 1", "call 1 in 1", "call 2 in 1"]);
     let too_short = asks(TIMEOUT + Duration::from_nanos(1));
-    let each_its_own = ["open 1", "call 1 in 1", "close 1", "open 2", "call 1 in 2"];
+    let each_its_own = ["open 1", "call 1 in 1", "close 1", "open 2", "call 2 in 2"];
     assert_eq!(too_short, each_its_own);
 }
 

@@ -10,7 +10,7 @@ use biglock_udp::{ClientConfig, ClientError, KvClient, LastResponse, kv_reader};
 use tempfile::TempDir;
 
 use crate::bytes;
-use crate::cluster::{CLUSTER, bind};
+use crate::cluster::{CLUSTER, Server, bind};
 use crate::common::{TIMEOUT, loopback};
 use crate::fake_node::{fake_node, tagged_node};
 
@@ -86,6 +86,38 @@ fn a_client_moves_to_a_cluster_at_a_listed_address_without_its_session() {
     client.append("a", "2").unwrap();
     owner.append("a", "3").unwrap();
     assert_eq!(client.get("a").unwrap(), Some(bytes("123")));
+}
+
+/// A cluster in memory has no identity, so a client cannot tell that it has started afresh. Both
+/// clients get the same session ID. Either can have the higher sequence numbers.
+#[test]
+fn clients_that_share_a_session_lose_no_write_and_fail_once() {
+    let start = |address| {
+        let server = Server::start(Config::new(1, [1]), bind(1, address));
+        server.node.wait_for_leader(TIMEOUT).unwrap();
+        server.node.read_barrier().unwrap();
+        server
+    };
+    for (old_calls, new_calls) in [(1, 1), (1, 2), (2, 1), (1, 20), (20, 2)] {
+        let former = start(loopback());
+        let address = former.transport.local_addr();
+        let [mut old, mut new] = [address; 2].map(|address| connect(address, TIMEOUT));
+        (0..old_calls).for_each(|_| old.put("a", "old").unwrap());
+        former.node.shutdown().unwrap();
+        let fresh = start(address);
+        (0..new_calls).for_each(|_| new.put("a", "new").unwrap());
+
+        let (mut clients, mut failures) = ([old, new], 0);
+        for turn in 0..10 {
+            let key = turn.to_string();
+            match clients[turn % 2].append(key.clone(), "x") {
+                Ok(_) => assert_eq!(fresh.store.get(&key), Some(bytes("x"))),
+                Err(ClientError::SessionExpired) => failures += 1,
+                Err(error) => panic!("{error}"),
+            }
+        }
+        assert_eq!(failures, 1, "after {old_calls} and {new_calls} calls");
+    }
 }
 
 fn names_leader(id: u64, address: Option<SocketAddr>) -> Option<Outcome> {

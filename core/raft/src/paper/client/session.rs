@@ -29,7 +29,7 @@ pub enum SessionRequest {
     Call {
         /// The session ID.
         session: u64,
-        /// The command's sequence number within the session, starting at 1.
+        /// The command's sequence number within the session. The first can be any positive number.
         sequence: u64,
         /// The client has received the replies to all commands with a lower sequence number than
         /// this, so those replies can be dropped from the cache.
