@@ -49,6 +49,13 @@
 //! rejects a command that it cannot decode again. It checks that one value, not the whole type, so
 //! a `skip_serializing_if` field passes until a command actually skips it.
 //!
+//! **Only the last variants of an enum may have `#[serde(skip)]` or `skip_deserializing`.** serde
+//! counts a skipped variant when it encodes but not when it decodes, so each later variant would
+//! decode as its successor. [`encode`] rejects such a command, and such a state stops the node at
+//! its next snapshot. Remove the attribute, and leave the variant in its place. Replies, queries and
+//! answers are not checked, and the check misses enums with separate names for serializing and
+//! deserializing.
+//!
 //! A node skips an entry that does not decode as a command: the state stays as it is, the node logs
 //! a warning, and the caller gets [`TypedError::Undecodable`]. All nodes with the same command type
 //! skip the same entries. **A node also skips a variant that only a later version of your program
@@ -104,7 +111,9 @@ mod catch_all;
 mod encoding;
 mod handle;
 mod shape;
+mod shift;
 mod state;
+mod walk;
 
 pub use encoding::{Command, TypedError, apply, decode_command, decode_reply, encode};
 pub use handle::{TypedNode, TypedProposal};

@@ -8,8 +8,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use super::catch_all;
 use super::shape::shape_of;
+use super::{catch_all, shift};
 use crate::codec::{self, Malformed};
 use crate::node::decoding::{Decoding, Misfit, Run, Skipped};
 use crate::{Applied, ProposeError, Undecided};
@@ -33,10 +33,11 @@ pub trait Command: Serialize + DeserializeOwned {
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum TypedError {
-    /// The command cannot be encoded, or cannot be decoded after encoding. It was not proposed.
+    /// The command cannot be encoded, or does not decode correctly. It was not proposed.
     #[error(
         "the command does not survive encoding: {0} (its type must not use serde's flatten, \
-         untagged, tag or skip_serializing_if, nor contain a JSON value)"
+         untagged, tag or skip_serializing_if, skip a variant before others, or contain a JSON \
+         value)"
     )]
     Unencodable(String),
     /// The command was not proposed.
@@ -74,11 +75,23 @@ pub enum TypedError {
 /// Encodes a command, for use with a session or a client.
 ///
 /// # Errors
-/// [`TypedError::Unencodable`] if a node would be unable to decode the result.
+/// [`TypedError::Unencodable`] if a node would be unable to decode the result, or would decode
+/// another variant because of a [skipped one](super#the-encoding).
 pub fn encode<C: Command>(command: &C) -> Result<Bytes, TypedError> {
-    let bytes = codec::try_encode(command).map_err(TypedError::Unencodable)?;
-    decode::<C>(&bytes).map_err(|why| TypedError::Unencodable(why.to_string()))?;
-    Ok(bytes.into())
+    encode_checked::<C>(command).map_err(TypedError::Unencodable)
+}
+
+/// Encodes a command or a state, and checks that it decodes as a `T` without a shifted variant.
+pub(super) fn encode_checked<T>(value: &impl Serialize) -> Result<Bytes, String>
+where
+    T: Serialize + DeserializeOwned,
+{
+    let bytes = codec::try_encode(value)?;
+    let decoded = decode::<T>(&bytes).map_err(|why| why.to_string())?;
+    match shift::find(value, &bytes, decoded) {
+        Some(shift) => Err(shift.to_string()),
+        None => Ok(bytes.into()),
+    }
 }
 
 /// Decodes a command, passes it to `run`, and encodes the reply. Call it in

@@ -7,10 +7,10 @@ use std::any::type_name;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Serialize, Serializer};
 
-use super::encoding::{Command, TypedError, apply, decode};
+use super::encoding::{Command, TypedError, apply, decode, encode_checked};
 use crate::lock::{catch_panic, opaque_debug};
 use crate::node::wiring::ReuseWatch;
 use crate::{Applied, RestoreError, StateMachine, Stopped, codec};
@@ -99,19 +99,13 @@ impl<S: State> StateMachine for Typed<S> {
     }
 
     /// # Panics
-    /// If the state cannot be encoded, or cannot be decoded after encoding. The node then stops,
-    /// and keeps the log that the snapshot would have replaced.
+    /// If the state cannot be encoded, or does not [decode correctly](super#the-encoding). The node
+    /// then stops, and keeps the log that the snapshot would have replaced.
     fn snapshot(&mut self) -> Bytes {
-        let encoded = codec::try_encode(&self.state().value);
-        let checked = encoded.and_then(|bytes| match decode::<S>(&bytes) {
-            Ok(_) => Ok(bytes),
-            Err(why) => Err(why.to_string()),
-        });
         let name = type_name::<S>();
-        let remedy = "see the limits of the encoding in `biglock::typed`";
-        let bytes = checked
-            .unwrap_or_else(|why| panic!("`{name}` does not survive encoding: {why} ({remedy})"));
-        bytes.into()
+        let remedy = "see the limits of the encoding in `biglock::typed`, such as skipped variants";
+        encode_checked::<S>(&Current(self))
+            .unwrap_or_else(|why| panic!("`{name}` does not survive encoding: {why} ({remedy})"))
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
@@ -122,6 +116,15 @@ impl<S: State> StateMachine for Typed<S> {
         *self.state() = Locked::new(state);
         self.0.reuse.restored();
         Ok(())
+    }
+}
+
+/// Locks the state only while it is serialized, so that reads can run while a snapshot is decoded.
+struct Current<'a, S>(&'a Typed<S>);
+
+impl<S: Serialize> Serialize for Current<'_, S> {
+    fn serialize<To: Serializer>(&self, to: To) -> Result<To::Ok, To::Error> {
+        self.0.read(|state| state.serialize(to))
     }
 }
 

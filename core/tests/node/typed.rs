@@ -1,5 +1,8 @@
 //! Typed commands, and the index of a proposal.
 
+mod shift_remedy;
+mod shifted_variants;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
