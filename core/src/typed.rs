@@ -52,8 +52,8 @@
 //! **Only the last variants of an enum may have `#[serde(skip)]` or `skip_deserializing`.** serde
 //! counts a skipped variant when it encodes but not when it decodes, so each later variant would
 //! decode as its successor. [`encode`] rejects such a command, and such a state stops the node at
-//! its next snapshot. Remove the attribute, and leave the variant in its place. Replies, queries and
-//! answers are not checked, and the check misses enums with separate names for serializing and
+//! its next snapshot. Remove the attribute, and leave the variant in its place. Replies, queries
+//! and answers are not checked, and the check misses enums with separate names for serializing and
 //! deserializing.
 //!
 //! A node skips an entry that does not decode as a command: the state stays as it is, the node logs
@@ -63,7 +63,8 @@
 //!
 //! If clients are untrusted, avoid two kinds of types in commands and queries, because decoding
 //! them can abort the process. A recursive type can overflow the stack. Some collections outside
-//! std preallocate memory for whatever length the input claims.
+//! std preallocate memory for whatever length the input claims. Trusted callers must
+//! [limit their nesting](Command) too.
 //!
 //! # Changed types
 //!

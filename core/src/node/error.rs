@@ -218,6 +218,7 @@ pub enum TransferError {
     #[error(transparent)]
     Refused(#[from] TransferRefused),
     /// The transfer was aborted, or a third node was elected. Contains the resulting leadership.
+    /// The target can still take over later, if the request to campaign reaches it late.
     #[error("the leadership was not transferred: {}", outcome(.0))]
     Failed(Leadership),
     /// The node stopped.

@@ -24,6 +24,10 @@ const UNENCODABLE_REPLY: u8 = 2;
 const MAX_CLAIM: usize = 256 << 20;
 
 /// A command, and the type of its reply.
+///
+/// Limit the depth of a recursive command, even from a trusted caller. A deeply nested value can
+/// pass [`encode`] on the caller's stack, and then overflow the smaller stack of the apply thread,
+/// which aborts every node, also after a restart.
 pub trait Command: Serialize + DeserializeOwned {
     /// The state machine's reply to this command.
     type Reply: Serialize + DeserializeOwned;
@@ -46,10 +50,13 @@ pub enum TypedError {
     /// The command was proposed, but ended without a reply.
     #[error(transparent)]
     Undecided(#[from] Undecided),
-    /// The state machine could not decode the command, and skipped it.
+    /// The state machine could not decode the command, and skipped it. **It may still run after an
+    /// upgrade:** it stays in the log, and a version that can decode it applies it when it replays
+    /// the log. Check the state before you retry it.
     #[error(
         "the state machine could not decode the command, and skipped it (use the command type of \
-         the program that the nodes run)"
+         the program that the nodes run; the command stays in the log and may run once they are \
+         upgraded, so check the state before you retry it)"
     )]
     Undecodable,
     /// **The command was run**, but its reply could not be encoded or decoded.

@@ -141,6 +141,9 @@ pub enum TypedClientError {
 
 impl TypedClientError {
     /// Whether the cluster may have run the command, or may still run it.
+    ///
+    /// It is false for [`TypedError::Undecodable`], although **a skipped command may run after the
+    /// nodes are upgraded**, when they replay their logs. Check the state before you retry it.
     pub fn may_have_run(&self) -> bool {
         match self {
             TypedClientError::Client(why) => why.may_have_run(),
