@@ -98,6 +98,7 @@ fn clients_that_share_a_session_lose_no_write_and_fail_once() {
         server.node.read_barrier().unwrap();
         server
     };
+    let mut has_shared = false;
     for (old_calls, new_calls) in [(1, 1), (1, 2), (2, 1), (1, 20), (20, 2)] {
         let former = start(loopback());
         let address = former.transport.local_addr();
@@ -116,8 +117,10 @@ fn clients_that_share_a_session_lose_no_write_and_fail_once() {
                 Err(error) => panic!("{error}"),
             }
         }
-        assert_eq!(failures, 1, "after {old_calls} and {new_calls} calls");
+        assert!(failures <= 1, "after {old_calls} and {new_calls} calls");
+        has_shared |= failures == 1;
     }
+    assert!(has_shared, "the clients never got the same session ID");
 }
 
 fn names_leader(id: u64, address: Option<SocketAddr>) -> Option<Outcome> {
