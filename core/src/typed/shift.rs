@@ -13,8 +13,8 @@
 //!
 //! A shift is therefore missed if the enum or its variants have separate names for the two
 //! directions, or if normalisation hides it. A false alarm needs a type that imitates both signs:
-//! it normalises a variant to a later one, and also reads each of the two names as an earlier variant
-//! than the one that it writes under that name.
+//! it normalises a variant to a later one, and also reads each of the two names as an earlier
+//! variant than the one that it writes under that name.
 
 mod readings;
 
@@ -59,10 +59,12 @@ where
     found.ok().flatten()
 }
 
-/// Compares the variants `before` and `after` decoding. Calls `read` only if there is a suspect.
+/// Compares the variants `before` and `after` decoding. `read` decodes the value again, which about
+/// doubles the cost of a snapshot, so it is called only if a variant seems to have become a later
+/// one.
 #[cold]
 fn prove(before: &Counts, after: &Counts, read: &dyn Fn() -> Vec<Reading>) -> Option<Shift> {
-    let suspects = Vec::from_iter(before.variants().filter(|&variant| {
+    let mut suspects = Vec::from_iter(before.variants().filter(|&variant| {
         let has_successor = after.is_incomplete || after.later_than(variant).next().is_some();
         after.count(variant) < before.count(variant) && has_successor
     }));
@@ -70,10 +72,13 @@ fn prove(before: &Counts, after: &Counts, read: &dyn Fn() -> Vec<Reading>) -> Op
         return None;
     }
     let mut readings = read();
-    // Two enums can have the same name, so accept a reading that fits any written variant.
-    readings.retain(|reading| {
-        !(before.variants()).any(|it| reading.has_index_of(it) && reading.selects_name(it.name))
+    // Two enums can have the same name, so one's reading could be blamed on the other's variant.
+    // Rule out the variants that were always read correctly, and the readings that fit any variant.
+    suspects.retain(|&variant| {
+        let correct = readings.iter().filter(|reading| reading.fits(variant));
+        correct.map(|reading| reading.count).sum::<usize>() < before.count(variant)
     });
+    readings.retain(|reading| !before.variants().any(|variant| reading.fits(variant)));
     let is_shifted = |&lost: &Variant| readings.iter().any(|it| misreads(it, lost, after));
     suspects.into_iter().find(is_shifted).map(Shift)
 }

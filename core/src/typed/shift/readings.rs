@@ -25,6 +25,8 @@ pub(super) struct Reading {
     /// The names and aliases of the variants that the enum can read.
     names: Names,
     index: u32,
+    /// How often the enum has read this index.
+    pub(super) count: usize,
     /// [`is_same`] for the enum's identifier.
     is_same: fn(Key, Key) -> bool,
 }
@@ -34,6 +36,11 @@ type Names = &'static [Name];
 impl Reading {
     pub(super) fn has_index_of(&self, variant: Variant) -> bool {
         (self.enum_name, self.index) == (variant.enum_name, variant.index)
+    }
+
+    /// Whether this is a correct reading of `variant`.
+    pub(super) fn fits(&self, variant: Variant) -> bool {
+        self.has_index_of(variant) && self.selects_name(variant.name)
     }
 
     pub(super) fn knows(&self, name: Name) -> bool {
@@ -102,9 +109,13 @@ impl Record {
             enum_name,
             names,
             index,
+            count: 0,
             is_same,
         };
-        self.readings.entry((index, addresses)).or_insert(reading);
+        self.readings
+            .entry((index, addresses))
+            .or_insert(reading)
+            .count += 1;
     }
 }
 

@@ -305,11 +305,24 @@ fn two_enums_of_one_name_are_not_confused() {
     data! {
         #[serde(rename = "Phase")]
         enum Shorter { Running, Failed }
+        #[serde(rename = "Phase", rename_all(serialize = "lowercase"))]
+        enum Lower { Running, Failed }
+        #[serde(rename_all(serialize = "lowercase"))]
+        enum Unrelated { Running, Failed }
+        #[serde(rename = "Phase", rename_all(deserialize = "lowercase"))]
+        enum ReadsLower { Idle, Running, Failed }
+        struct Fails(#[serde(deserialize_with = "replace::<2, _, _>")] ReadsLower);
         #[serde(rename = "Skips")]
         enum Complete { Local, A, B, C }
     }
     passes((Phase::Running, Shorter::Running, Shorter::Failed));
     passes_changed((Job(Phase::Running), Shorter::Failed));
+    passes_changed((Job(Phase::Running), Lower::Failed));
+    passes_changed((
+        Fails(ReadsLower::Running),
+        Shorter::Failed,
+        Unrelated::Failed,
+    ));
     is_refused((Complete::A, Complete::B, Skips::A), "Skips::A");
 }
 
