@@ -1,12 +1,15 @@
 //! A joining node replays old configurations. If it reuses a node ID, it must not act as the voter
 //! that had this ID. Once it is really promoted, it must campaign and vote like any other voter.
 
+use std::time::Duration;
+
 use biglock::raft::{
     Body, Change, ClusterId, ExpectedIdentity, Members, Payload, Registry, StorageId,
 };
 use biglock::{Entry, NodeId, Position, Stored, Term, Time};
 use biglock_doubles::cluster::{
-    Cluster, Server, append, command, grants, request_vote_with, settings,
+    Cluster, HEARTBEAT, MAX, MIN, Server, append, command, granted, grants, protected,
+    request_vote_with, settings,
 };
 
 use crate::identity::folder;
@@ -202,9 +205,158 @@ fn a_stray_commit_index_does_not_block_the_elections_of_later_terms() {
 fn an_initial_member_started_as_joining_campaigns_once_it_has_caught_up() {
     for case in cases().filter(|case| case.predecessor_is_initial) {
         let mut cluster = case.joiner(4, 0);
+        cluster.restart(JOINER);
         cluster.inject(JOINER, 2, 2, append(&[1; 4], &[], 4));
         assert!(!campaigns(&cluster), "{case:?}");
         cluster.inject(JOINER, 2, 2, append(&[1; 4], &[2], 5));
         assert!(campaigns(&cluster), "{case:?}");
+    }
+}
+
+/// Such requests were sent to the predecessor, and were delayed in the network.
+#[test]
+fn an_outdated_request_does_not_end_the_guards() {
+    for case in cases() {
+        let mut before_any_members = case.joiner(1, 1);
+        let request = Body::AppendEntries {
+            prev: at(1),
+            entries: case.history()[1..4].to_vec().into(),
+            commit: ADDED,
+            beat: Default::default(),
+        };
+        before_any_members.inject(JOINER, 1, 1, request);
+        assert!(!campaigns(&before_any_members), "{case:?}");
+
+        let mut overtaken = case.joiner(4, ADDED);
+        overtaken.inject(JOINER, 1, 1, append(&[1; 4], &[], 4));
+        assert!(!campaigns(&overtaken), "{case:?}");
+    }
+}
+
+#[test]
+fn resuming_a_state_machine_does_not_end_the_guards() {
+    for case in cases() {
+        let mut cluster = case.joiner(4, ADDED);
+        cluster.restart(JOINER);
+        cluster.with_raft(JOINER, |raft, _| raft.resume(4, None));
+        cluster.inject(JOINER, 1, 1, append(&[1; 4], &[], ADDED));
+        assert!(!campaigns(&cluster), "{case:?}");
+    }
+}
+
+#[test]
+fn a_restarted_joiner_that_has_led_has_caught_up() {
+    for case in cases().filter(|case| !case.has_registry) {
+        let mut cluster = case.joiner(PROMOTED, PROMOTED);
+        cluster.restart(JOINER);
+        cluster.time_out(JOINER);
+        cluster.inject(JOINER, 2, 2, granted());
+        assert_eq!(cluster.leaders(), [JOINER]);
+        cluster.inject(JOINER, 1, 3, append(&[3; 20], &[], 20));
+        assert!(campaigns(&cluster), "{case:?}");
+    }
+}
+
+/// How a promoted joiner has caught up since its latest start.
+#[derive(Clone, Copy, Debug)]
+enum CatchUp {
+    WhileJoining,
+    Heartbeat,
+    /// Its snapshot covers the whole log, so the heartbeat does not raise its commit index.
+    HeartbeatAfterCompaction,
+    /// It has all committed entries, but rejects the heartbeat for lack of an uncommitted one.
+    RejectedHeartbeat,
+    Entries,
+    Snapshot,
+}
+
+const CATCH_UPS: [CatchUp; 6] = [
+    CatchUp::WhileJoining,
+    CatchUp::Heartbeat,
+    CatchUp::HeartbeatAfterCompaction,
+    CatchUp::RejectedHeartbeat,
+    CatchUp::Entries,
+    CatchUp::Snapshot,
+];
+
+const DELAY: Duration = Duration::from_millis(1);
+
+fn propose_change(cluster: &mut Cluster, change: &Change) {
+    let begun = cluster.with_raft(1, |raft, at| raft.change_members(at, change));
+    begun.unwrap();
+}
+
+fn send_heartbeats(cluster: &mut Cluster) {
+    cluster.heartbeat(1);
+    cluster.deliver_all();
+}
+
+/// Node 1 leads three voters without storage identities. The third has joined under a new ID.
+fn with_joined_voter(catch_up: CatchUp) -> Cluster {
+    let mut cluster = Cluster::with(3, |settings| {
+        protected(settings);
+        settings.keep_entries = 0;
+        settings.members = match settings.id.0 {
+            JOINER => Members::default(),
+            _ => Members::voting([1, 2].map(NodeId)),
+        };
+    });
+    cluster.elect(1);
+    let (id, address) = (NodeId(JOINER), String::new());
+    for change in [Change::AddLearner { id, address }, Change::Promote(id)] {
+        propose_change(&mut cluster, &change);
+        (0..3).for_each(|_| send_heartbeats(&mut cluster));
+    }
+    match catch_up {
+        CatchUp::WhileJoining => return cluster,
+        CatchUp::Heartbeat => {}
+        CatchUp::HeartbeatAfterCompaction => _ = cluster.snapshot(JOINER, 1),
+        CatchUp::RejectedHeartbeat => {
+            cluster.restart(JOINER);
+            cluster.propose(1, b"missed");
+            cluster.lose(|message| message.to == id);
+            cluster.heartbeat(1);
+            cluster.deliver(1, JOINER);
+            cluster.deliver_without(&[JOINER]);
+            return cluster;
+        }
+        CatchUp::Entries | CatchUp::Snapshot => {
+            cluster.propose(1, b"missed");
+            cluster.deliver_without(&[JOINER]);
+            if matches!(catch_up, CatchUp::Snapshot) {
+                cluster.snapshot(1, 1);
+            }
+        }
+    }
+    cluster.restart(JOINER);
+    send_heartbeats(&mut cluster);
+    assert_eq!(cluster.commit(JOINER), cluster.end(1), "{catch_up:?}");
+    cluster
+}
+
+#[test]
+fn a_joined_voter_that_misses_an_entry_does_not_delay_the_failover() {
+    for catch_up in CATCH_UPS {
+        let mut cluster = with_joined_voter(catch_up);
+        for id in [2, JOINER] {
+            cluster.with_raft(id, |raft, _| raft.allow_process_checks());
+        }
+        cluster.propose(1, b"lost");
+        cluster.deliver_without(&[JOINER]);
+        cluster.heartbeat(1);
+        cluster.run(DELAY, cluster.now + (MIN - HEARTBEAT), &[1]);
+        assert_eq!(cluster.leader(JOINER), Some(2), "{catch_up:?}");
+    }
+}
+
+#[test]
+fn a_joined_voter_that_misses_its_removal_learns_of_it_from_the_voters() {
+    for catch_up in CATCH_UPS {
+        let mut cluster = with_joined_voter(catch_up);
+        propose_change(&mut cluster, &Change::Remove(NodeId(JOINER)));
+        cluster.lose(|message| message.to == NodeId(JOINER));
+        cluster.run(DELAY, cluster.now + MAX * 5, &[]);
+        assert!(cluster.end(JOINER) < cluster.commit(1), "{catch_up:?}");
+        assert!(cluster.raft(JOINER).is_removed(), "{catch_up:?}");
     }
 }

@@ -52,7 +52,7 @@ impl Raft {
     /// - It is a learner, and missed its removal.
     /// - It is not an initial member, and restarted after compacting its removal into a snapshot.
     /// - It is not an initial member, its data directory is not in the `Registry`, and it restarted
-    ///   during the removal.
+    ///   during the removal, or had not caught up since its start.
     /// - The first AppendEntries after its start was the leader's last heartbeat, and it never
     ///   received all the entries that this heartbeat reported as committed.
     ///
