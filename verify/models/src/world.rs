@@ -458,6 +458,12 @@ impl World {
             .unwrap_or(0)
     }
 
+    /// The number of messages and failure detector probes that the nodes from [`World::node`] have
+    /// sent.
+    pub(crate) fn transmissions(&self) -> u64 {
+        self.facts().transmissions
+    }
+
     /// The number of AppendEntries replies that have been sent to `node`.
     pub fn answers(&self, node: u64) -> u64 {
         self.facts()

@@ -46,6 +46,8 @@ pub(super) struct Facts {
     pub(super) writes: BTreeMap<NodeId, u64>,
     pub(super) heartbeats: BTreeMap<NodeId, u64>,
     pub(super) answers: BTreeMap<NodeId, u64>,
+    /// The number of messages and failure detector probes that were passed to a `ModelWire`.
+    pub(super) transmissions: u64,
     /// Each node's snapshot files, and the number of snapshot chunks that the node has sent.
     pub(super) files: BTreeMap<NodeId, (SnapshotFiles, u64)>,
     /// The attempt number in each node's latest pre-vote request.
@@ -131,6 +133,7 @@ impl Facts {
         );
         let stored = self.disks[&from].hard_state.term;
         self.invariants.check_send(message, stored);
+        self.transmissions += 1;
         match body.inner() {
             Body::PreVote { attempt, .. } => {
                 self.attempts.insert(from, *attempt);

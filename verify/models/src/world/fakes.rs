@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use biglock::lock::{Observer, Outside, Step};
 use biglock::node::NodeState;
+use biglock::raft::ProcessCheck;
 use biglock::{
     Applied, Batch, Inbox, Message, NodeId, RestoreError, Snapshot, StateMachine, Storage,
     StorageError, Stored, Transport, TransportError, codec,
@@ -243,6 +244,10 @@ impl Transport for ModelWire {
                 places::as_another_thread(|| receiver.receive(&mut there, message.clone()));
             }
         }
+    }
+
+    fn check_process(&self, _: &Outside, _: ProcessCheck) {
+        self.world.facts().transmissions += 1;
     }
 
     fn stop(&self, _: &Outside) {
