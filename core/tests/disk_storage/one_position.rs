@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use biglock::node::Responder;
 use biglock::raft::{AppendResult, Body, Chunk, Conflict, PartialSnapshot, Sessions};
 use biglock::{
-    Applied, Batch, Bytes, Change, Config, Members, NodeId, Outside, Position, RestoreError,
-    SnapshotData, SnapshotHead, SnapshotStore, StateMachine, Storage, StorageError, Stored, Time,
-    codec,
+    Applied, Batch, Bytes, Change, Config, HardState, Members, NodeId, Outside, Position,
+    RestoreError, SnapshotData, SnapshotHead, SnapshotStore, StateMachine, Storage, StorageError,
+    Stored, Term, Time, codec,
 };
 use biglock_doubles::cluster::{append, appended, as_append, last};
 use biglock_doubles::gate::{Gate, gate};
@@ -48,10 +48,13 @@ struct Files {
     partial: Option<PartialSnapshot>,
     saves: usize,
     fails_next_open: bool,
+    /// The number of bytes that each new snapshot silently loses.
+    lost_bytes: usize,
 }
 
 impl Files {
-    fn publish(&mut self, data: Vec<u8>) {
+    fn publish(&mut self, mut data: Vec<u8>) {
+        data.truncate(data.len() - self.lost_bytes);
         if self.complete.is_none() || !self.keeps_first {
             self.complete = Some(data);
         }
@@ -140,15 +143,16 @@ fn follower(log: impl Storage + 'static, store: &Arc<Store>) -> Scripted {
     )
 }
 
+/// The data of a snapshot with this much padding.
+fn padded(padding: usize) -> Vec<u8> {
+    let table = codec::encode(&Sessions::default());
+    let length = (table.len() as u64).to_be_bytes();
+    [&length[..], &table, &vec![0; padding]].concat()
+}
+
 /// The two InstallSnapshot requests for a snapshot with this much padding.
 fn chunks(padding: usize) -> [Body; 2] {
-    let table = codec::encode(&Sessions::default());
-    let data = [
-        &(table.len() as u64).to_be_bytes()[..],
-        &table,
-        &vec![0; padding],
-    ]
-    .concat();
+    let data = padded(padding);
     let head = SnapshotHead {
         last: last(COVERED),
         time: Time::ZERO,
@@ -298,12 +302,81 @@ fn a_leader_sends_a_whole_snapshot_after_a_failed_length_check() {
             fails_next_open: true,
             ..Files::default()
         };
-        let storage = WithStore(SharedStorage::default(), Store::new(files, gate().1));
+        let store = Store::new(files, gate().1);
+        let storage = WithStore(SharedStorage::default(), store.clone());
         let mut config = Config::new(1, [1]);
         config.trailing_entries = 0;
         let leader = Scripted::start(config, storage, Padding(own));
         tick(&leader.node, 900);
         leader.node.snapshot().unwrap();
-        assert_eq!(length_sent_to_learner(&leader), kept as u64);
+        // The replacement has a later position, so the store has no earlier snapshot to keep.
+        store.files.lock().unwrap().keeps_first = false;
+        let sent = length_sent_to_learner(&leader);
+        assert_eq!(sent, store.files().complete.unwrap().len() as u64);
     }
+}
+
+/// The log of a node that starts in this term.
+fn log_in_term(term: u64) -> SharedStorage {
+    let (term, voted_for) = (Term(term), None);
+    SharedStorage::new(Stored::new(HardState { term, voted_for }))
+}
+
+/// Lets a node save or receive a snapshot. Returns the length that it records and the stored one.
+fn lengths(files: Files, first_term: u64, is_received: bool) -> (u64, u64) {
+    let (log, store) = (log_in_term(first_term), Store::new(files, gate().1));
+    let follower = follower(log.clone(), &store);
+    if is_received {
+        for chunk in chunks(50) {
+            follower.deliver(1, chunk);
+        }
+    } else {
+        overtake(&follower, 1);
+    }
+    let recorded = log.stored().snapshot_length.unwrap();
+    (recorded, store.files().complete.unwrap().len() as u64)
+}
+
+#[test]
+fn a_node_does_not_adopt_the_length_of_a_truncated_snapshot() {
+    for (first_term, is_received) in [(0, false), (0, true), (1, false), (1, true)] {
+        let files = Files {
+            lost_bytes: 3,
+            ..Files::default()
+        };
+        let (recorded, stored) = lengths(files, first_term, is_received);
+        assert_eq!(recorded, stored + 3, "{first_term} {is_received}");
+    }
+}
+
+#[test]
+fn a_node_adopts_a_longer_snapshot_only_if_an_earlier_process_may_have_left_it() {
+    for (first_term, is_received) in [(0, false), (0, true), (1, false), (1, true)] {
+        let files = Files {
+            keeps_first: true,
+            complete: Some(padded(200)),
+            ..Files::default()
+        };
+        let (recorded, stored) = lengths(files, first_term, is_received);
+        assert_eq!(recorded == stored, first_term == 1, "{is_received}");
+    }
+}
+
+#[test]
+fn a_transfer_starts_over_if_a_crash_came_between_its_last_chunk_and_its_completion() {
+    let [Body::InstallSnapshot { chunk, .. }, _] = chunks(50) else {
+        unreachable!("these are chunks");
+    };
+    let (term, head) = (Term(1), chunk.head.unwrap());
+    let received = head.length;
+    let files = Files {
+        received: padded(50),
+        partial: Some(PartialSnapshot {
+            term,
+            head,
+            received,
+        }),
+        ..Files::default()
+    };
+    assert_eq!(lengths(files, 1, true), (received, received));
 }

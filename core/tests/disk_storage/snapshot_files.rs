@@ -81,3 +81,12 @@ fn a_folder_that_does_not_fit_is_refused_and_keeps_its_files() {
     assert!(refusal(&log, &own).contains("is in use"));
     assert_eq!(run(open, "b").unwrap(), "ab");
 }
+
+#[test]
+fn a_node_does_not_start_after_the_wrapper_was_removed() {
+    let (log, folder) = (SharedStorage::default(), folder());
+    run(with_files(&log, folder.path()), "a").unwrap();
+    let refusal = run(log.clone(), "x").unwrap_err().to_string();
+    assert!(refusal.contains("wrap it again"), "{refusal}");
+    assert_eq!(run(with_files(&log, folder.path()), "b").unwrap(), "ab");
+}

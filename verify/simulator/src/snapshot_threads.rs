@@ -173,6 +173,8 @@ impl Machine {
             if let Some(failure) = failure {
                 shared.stop(biglock::Stopped::StateMachineFailed(failure));
             }
+            let written = written
+                .map(|(length, stored)| shared.choose_snapshot_length(head.last, length, stored));
             shared.finish_snapshot(now, head, written);
             shared.take_work()
         });
@@ -285,10 +287,10 @@ impl Machine {
                 }
                 self.report(context, Thread::Transfer, move |shared, now| {
                     shared.chunk_written(now, &so_far, bytes.len(), written.map(drop));
-                    if let Some(length) = length {
-                        shared
-                            .raft
-                            .correct_snapshot_length(so_far.head.last, length);
+                    if let Some(stored) = length {
+                        let (last, written) = (so_far.head.last, so_far.head.length);
+                        let length = shared.choose_snapshot_length(last, written, stored);
+                        shared.raft.correct_snapshot_length(last, length);
                     }
                     shared.take_work()
                 });
@@ -374,11 +376,14 @@ impl Machine {
     }
 }
 
-/// Writes the node's own snapshot, and returns its length in the store.
-fn save(store: &dyn SnapshotStore, frozen: &mut FrozenSnapshot) -> Result<u64, StorageError> {
+/// Writes the node's own snapshot. Returns the written length, and the length in the store.
+fn save(
+    store: &dyn SnapshotStore,
+    frozen: &mut FrozenSnapshot,
+) -> Result<(u64, u64), StorageError> {
     let head = frozen.head.clone();
     let written = store.save(&head, &mut |to| frozen.write_to(to))?;
-    Ok(stored_length(store, head.last, written))
+    Ok((written, stored_length(store, head.last, written)))
 }
 
 /// Writes a received chunk. After the last one, returns the snapshot's length in the store.

@@ -99,6 +99,9 @@ impl Node {
         let log_reader = snapshots.as_ref().and_then(|_| storage.log_reader());
         let store = snapshots.as_deref();
         let stored = load_storage(&outside, &settings, &mut storage, store)?;
+        if store.is_none() {
+            check_snapshot_has_data(&stored)?;
+        }
         let founders = stored.founded_by(&settings.members)?;
         let configured = std::mem::replace(&mut settings.members, founders);
         let known = stored.members().unwrap_or(&settings.members);
@@ -128,7 +131,10 @@ impl Node {
             raft.allow_process_checks();
         }
         if let Some(snapshots) = &snapshots {
-            raft.store_snapshots(snapshot_length, snapshots.partial());
+            // Only a chunk completes a transfer, so one that lacks no data must start over.
+            let partial = snapshots.partial();
+            let partial = partial.filter(|part| part.received < part.head.length);
+            raft.store_snapshots(snapshot_length, partial);
         }
         if log_reader.is_some() {
             raft.read_log_from_disk();
@@ -244,6 +250,20 @@ pub fn load_storage(
     stored.founded_by(&settings.members)?;
     repair_registry(outside, settings.id, &mut stored, storage, store)?;
     Ok(stored)
+}
+
+/// Refuses a snapshot whose data is in a store that the storage no longer provides. An on-disk
+/// state machine would resume without reading it, and the node would send followers an empty state.
+fn check_snapshot_has_data(stored: &Stored) -> Result<(), StorageError> {
+    match &stored.snapshot {
+        // Even the snapshot of an empty state has a header.
+        Some(snapshot) if snapshot.data.is_empty() => Err(StorageError::with_remedy(
+            "the loaded snapshot has no data, and the storage has no snapshot store".into(),
+            "if the storage was wrapped in `WithSnapshotFiles`, wrap it again with the same \
+             directory; otherwise make `load` or `snapshot_store` provide the data",
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Returns a random number from the operating system. `fastrand`'s global generator is not used,

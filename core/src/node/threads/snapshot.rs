@@ -47,7 +47,7 @@ impl NodeThreads {
                 unchecked: 0,
             })
         });
-        let written = written.map(|length| stored_length(&*store, head.last, length));
+        let written = written.map(|length| (length, stored_length(&*store, head.last, length)));
         let (written, failure) = (written.map_err(|why| frozen.explain(why)), frozen.failure());
         // Freeing a large state is slow, so do it here, where it delays no other thread.
         drop(frozen);
@@ -56,6 +56,8 @@ impl NodeThreads {
             if let Some(failure) = failure {
                 state.stop(Stopped::StateMachineFailed(failure));
             }
+            let written = written
+                .map(|(length, stored)| state.choose_snapshot_length(head.last, length, stored));
             state.finish_snapshot(now, head, written);
         });
         Ok(())

@@ -83,7 +83,7 @@ impl fmt::Debug for FrozenSnapshot {
 }
 
 /// The length of the snapshot at `last`, just after `written` bytes were stored for it. The two
-/// differ if the store has kept an earlier snapshot of that position.
+/// differ if the store has kept an earlier snapshot of that position, or has lost data.
 ///
 /// Returns `written` after a read error, because a later snapshot may have replaced this one. If
 /// that length is wrong, the transfer thread notices before it sends the last chunk.
@@ -91,7 +91,7 @@ pub fn stored_length(store: &dyn SnapshotStore, last: Position, written: u64) ->
     let Ok(mut data) = store.open(last) else {
         return written;
     };
-    // Avoid `SeekFrom::End`, because a store can pass `check_storage` without supporting it.
+    // Avoid `SeekFrom::End`, because a store may lack it if its program takes no backups.
     let mut count_bytes = |offset: u64, limit: u64| {
         data.seek(SeekFrom::Start(offset))?;
         io::copy(&mut data.by_ref().take(limit), &mut io::sink())
@@ -180,6 +180,9 @@ fn damaged() -> RestoreError {
 
 /// Wraps a snapshot file and remembers its first I/O error. The node needs the original error,
 /// which the state machine may wrap or ignore.
+///
+/// It also hides short reads and writes. A state machine that overlooks them would pass its tests
+/// in memory, and then silently lose data with a file.
 pub(super) struct WatchedFile<F> {
     file: F,
     pub(super) error: Option<io::Error>,
@@ -205,13 +208,22 @@ impl<F> WatchedFile<F> {
 
 impl<F: Read> Read for WatchedFile<F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.watch(|file| file.read(buffer))
+        let mut filled = 0;
+        while filled < buffer.len() {
+            match self.watch(|file| file.read(&mut buffer[filled..])) {
+                Ok(0) => break,
+                Ok(count) => filled += count,
+                Err(why) if why.kind() == ErrorKind::Interrupted => {}
+                Err(why) => return Err(why),
+            }
+        }
+        Ok(filled)
     }
 }
 
 impl<F: Write> Write for WatchedFile<F> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        self.watch(|file| file.write(data))
+        self.write_all(data).map(|()| data.len())
     }
 
     fn write_all(&mut self, data: &[u8]) -> io::Result<()> {
