@@ -19,6 +19,7 @@ mod scripted;
 mod self_repair;
 mod snapshot_files;
 mod state_contract;
+mod tolerated_mistakes;
 
 use std::path::Path;
 

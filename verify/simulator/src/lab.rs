@@ -181,6 +181,7 @@ macro_rules! lab_suite {
             }
             narrow_links {
                 a_snapshot_is_sent_once 3,
+                a_compaction_keeps_the_entries_after_a_transfer 1,
                 a_short_queue_loses_chunks 2,
                 clients_are_served 1,
             }

@@ -8,7 +8,8 @@ use biglock::kv::Command;
 
 use super::cluster::{BUDGET, Cluster};
 use super::load::conclude;
-use crate::{LinkFaults, NarrowLink, Plan, Sim};
+use crate::disk::Disk;
+use crate::{DiskFaults, LinkFaults, NarrowLink, Plan, Sim};
 
 /// The bandwidth of a link in bytes per second, which equals 1 Mbit/s.
 const RATE: u64 = 125_000;
@@ -16,14 +17,38 @@ const RATE: u64 = 125_000;
 /// The length of a value, in bytes.
 const VALUE: usize = 1800;
 
+#[derive(Clone, Copy, PartialEq)]
+enum Storages {
+    /// Some nodes have both snapshot files and a log reader, and the others have neither.
+    Mixed,
+    /// Every node has a minimal storage inside `WithSnapshotFiles`.
+    FilesWithoutLogReader,
+}
+
 /// Creates a cluster in which a full window of in-flight messages takes a little less than an
 /// election timeout to transmit at `RATE`.
-fn cluster(seed: u64) -> Cluster {
-    Cluster::with(seed, 3, |settings| {
+fn cluster_with(seed: u64, storages: Storages) -> Cluster {
+    let mut sim = Sim::of_machines(seed, 3, DiskFaults::default(), |settings| {
         (settings.max_payload, settings.max_in_flight) = (2000, 12);
         settings.snapshot_every = 60_000;
         settings.keep_entries = 2;
-    })
+    });
+    if storages == Storages::FilesWithoutLogReader {
+        for machine in sim.machines.values_mut() {
+            machine.disk = Disk::default().with_files();
+            machine.features.log_memory = None;
+        }
+    }
+    sim.start_all();
+    Cluster::of(sim)
+}
+
+/// Like `cluster_with`, with storages that depend on the seed.
+fn cluster(seed: u64) -> Cluster {
+    match seed % 3 {
+        2 => cluster_with(seed, Storages::FilesWithoutLogReader),
+        _ => cluster_with(seed, Storages::Mixed),
+    }
 }
 
 /// Limits all links to `RATE`, with a random round-trip time of up to 200 ms. `queue` is the
@@ -98,6 +123,40 @@ pub fn a_snapshot_is_sent_once(seed: u64) {
         "the link carried {times} times the snapshot"
     );
     conclude(cluster);
+}
+
+/// The leader takes its next snapshot during a transfer. It must keep the entries that follow the
+/// first snapshot, or the follower would need the second one too.
+pub fn a_compaction_keeps_the_entries_after_a_transfer(seed: u64) {
+    for storages in [Storages::Mixed, Storages::FilesWithoutLogReader] {
+        let mut cluster = cluster_with(seed, storages);
+        let (leader, behind) = leave_behind(&mut cluster);
+        let sent = cluster.sim.last_committed();
+        cluster.sim.start(behind);
+        narrow(&mut cluster, BUDGET);
+        // Only the follower's link stays slow, so that the commands commit during the transfer.
+        let weather = &mut cluster.sim.network().local_weather;
+        weather.retain(|&(from, to), _| from == behind || to == behind);
+        cluster.sleep(BUDGET / 2);
+        let client = cluster.sim.add_client(writer(1, Some(5)));
+        assert!(
+            cluster
+                .sim
+                .run_until(BUDGET, |sim| sim.operations(client) == 5)
+        );
+        cluster.sim.snapshot(leader);
+        assert!(cluster.sim.applied(behind) < sent, "the transfer has ended");
+        let goal = cluster.sim.last_committed();
+        assert!(
+            cluster
+                .sim
+                .run_until(10 * BUDGET, |sim| sim.applied(behind) >= goal)
+        );
+        let carried = cluster.sim.network().narrow[&(leader, behind)].carried();
+        let times = carried as f64 / (100 * VALUE) as f64;
+        assert!(times < 1.5, "the link carried {times} times the snapshot");
+        conclude(cluster);
+    }
 }
 
 /// The link queues hold only a few messages, so many snapshot chunks are dropped and must be
