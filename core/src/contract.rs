@@ -10,6 +10,7 @@
 //! forgets votes does harm only if its node restarts during an election.
 
 mod late_drop;
+mod paused;
 mod samples;
 mod snapshots;
 mod state;

@@ -36,8 +36,10 @@ pub(super) fn later_members() -> Members {
     members.into_iter().collect()
 }
 
+/// A registry whose members and storage IDs depend on `number`.
 pub(super) fn registry(number: u64) -> Registry {
-    let folders = [(NodeId(1), Some(StorageId(number))), (NodeId(2), None)];
+    let other = NodeId(2 + number % 5);
+    let folders = [(NodeId(1), Some(StorageId(!number))), (other, None)];
     Registry {
         cluster: ClusterId(u64::MAX - 1),
         folders: folders.into(),

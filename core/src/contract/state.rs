@@ -3,6 +3,7 @@
 
 mod files;
 mod history;
+mod replicas;
 
 use std::path::{Path, PathBuf};
 
@@ -48,6 +49,11 @@ const ALL: &str = "`bookmarks` is not cut off: it returns a list of any length";
 /// simulates crashes between batches, within a batch, and after restoring a snapshot. To interrupt
 /// `end_batch`, it makes each file unwritable in turn, and truncates the data that the batch
 /// appended.
+///
+/// Two instances then exchange snapshots as nodes do, over about 1,200 commands. They apply
+/// commands while a frozen state waits to be written, after a restore, and after a restart. Their
+/// replies and contents must match those of an instance that only applied the commands. A frozen
+/// state may block commands until it has been written.
 ///
 /// The check cannot simulate a power failure, so it does not detect a missing fsync. It also misses
 /// an `end_batch` that uses two transactions, if both overwrite the same file. On Windows, locked
@@ -118,7 +124,9 @@ pub fn check_state_on_disk<M: StateMachine, C: Into<Bytes>, T: PartialEq>(
     for (name, step) in Check::steps() {
         without_panic(|| step(&mut check)).map_err(|why| why.after(name))?;
     }
-    Ok(())
+    drop(check);
+    let compared = without_panic(|| replicas::run(&mut subject));
+    compared.map_err(|why| why.after("snapshots between two replicas"))
 }
 
 /// The arguments of the check.

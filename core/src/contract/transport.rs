@@ -1,15 +1,19 @@
 //! The conformance test for transports. It gives each transport a fake inbox, which records
 //! incoming messages and replies as a node would.
 
+mod load;
+mod stall;
+
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use self::stall::Stall;
 use super::samples::{self, TERM};
 use super::violation::{Checked, Violation, brief, failed};
 use crate::lock::sync::spawn;
 use crate::node::{MIN_PAYLOAD, NodeThreads};
-use crate::raft::{Body, Entry, Message, NodeId};
+use crate::raft::{Body, Entry, Members, Message, NodeId};
 use crate::{Clock, Config, Inbox, LocalNetwork, MemoryStorage, Node, Outside, Receive, Transport};
 
 const PAYLOAD: &str = "`max_payload` is at least `MIN_PAYLOAD`";
@@ -20,6 +24,7 @@ const UNCHANGED: &str = "a transport neither alters nor invents a message";
 const ADDRESSED: &str = "a message reaches only the node that it names";
 const TOGETHER: &str = "`send` sends all its messages, also to different nodes";
 const REPLIES: &str = "the thread that delivers a message can send the reply meanwhile";
+const FORMER: &str = "a node receives from a former member, and its reply arrives";
 const LONGEST: &str = "a message with `max_payload` bytes of entries or of a snapshot arrives";
 const LONG: &str = "a message within the limits of `long_messages` arrives";
 const DROPS: &str = "`send` drops a message that it cannot send, and returns";
@@ -38,13 +43,19 @@ const REPLY: Body = Body::ReadIndexReply {
     index: Some(1),
 };
 
+/// The message that blocks its receiving thread during a [`Stall`].
+const STALL: Body = Body::ReadIndex { read: 0 };
+
 /// Tests three transports against the contract of [`Transport`]. They must belong to nodes 1, 2 and
 /// 3, be able to reach each other, and not be started yet.
 ///
 /// The check sends every kind of message, including the largest that the transport allows (up to 16
 /// MiB). It retransmits like a node, so the transport may lose, duplicate and reorder messages. It
-/// also replies from the delivering thread, sends to an unknown node and to a stopped one, and
-/// finally stops the transports.
+/// also replies from the delivering thread and to a former member, and sends in bursts, from
+/// several threads, and to an unknown node. Finally, it sends thousands of messages to a node that
+/// has stopped reading and to one that has shut down, and stops the transports.
+///
+/// It cannot restart a transport, so it does not test [reconnecting](Transport#dead-peers).
 ///
 /// `timeout` is how long a call may block, and how long a message is retransmitted. Only a check
 /// that fails waits that long, so choose several seconds. A call that blocks leaves a thread
@@ -79,6 +90,8 @@ enum Progress {
 /// Runs the check in another thread, to report a call that blocks or panics.
 fn supervise(transports: [Arc<dyn Transport>; 3], timeout: Duration) -> Checked {
     let (progress, reports) = channel();
+    let stall = Arc::new(Stall::default());
+    let shared_stall = stall.clone();
     let run = move || {
         let (recorded, arrivals) = channel();
         let mut check = Check {
@@ -87,10 +100,12 @@ fn supervise(transports: [Arc<dyn Transport>; 3], timeout: Duration) -> Checked 
             arrivals,
             sent: Vec::new(),
             progress,
+            stall: shared_stall,
             timeout,
             outside: Outside::claim("check"),
         };
         let result = check.start(&recorded).and_then(|()| check.run());
+        check.stall.end();
         let _ = check.progress.send(Progress::Ended(result));
         while !check.running.is_empty() {
             let _ = check.stop_last();
@@ -106,6 +121,7 @@ fn supervise(transports: [Arc<dyn Transport>; 3], timeout: Duration) -> Checked 
             Err(RecvTimeoutError::Disconnected) => break "a call panicked".into(),
         }
     };
+    stall.end();
     result.unwrap_or_else(|| Err(Violation::new(rule, observed)))
 }
 
@@ -114,6 +130,7 @@ struct Recorder {
     id: NodeId,
     transport: Weak<dyn Transport>,
     recorded: Sender<Arrival>,
+    stall: Arc<Stall>,
     idle_node: Arc<NodeThreads>,
 }
 
@@ -124,7 +141,11 @@ type Arrival = (NodeId, Option<Message>);
 impl Receive for Recorder {
     fn receive(&self, outside: &mut Outside, message: Message) {
         let reply = (message.body == REQUEST).then(|| between(self.id.0, message.from.0, REPLY));
+        let stalls = message.body == STALL;
         let _ = self.recorded.send((self.id, Some(message)));
+        if stalls {
+            self.stall.wait();
+        }
         if let (Some(reply), Some(transport)) = (reply, self.transport.upgrade()) {
             transport.send(outside, &[reply]);
         }
@@ -153,6 +174,7 @@ struct Check {
     /// Every message sent so far. A delayed or duplicate copy of any of them may still arrive.
     sent: Vec<Message>,
     progress: Sender<Progress>,
+    stall: Arc<Stall>,
     timeout: Duration,
     outside: Outside,
 }
@@ -176,6 +198,7 @@ impl Check {
                 id: NodeId(id),
                 transport: Arc::downgrade(transport),
                 recorded: recorded.clone(),
+                stall: self.stall.clone(),
                 idle_node: Node::assemble(config, storage, unused, (), None)
                     .map_err(failed(RUNS))?,
             });
@@ -207,11 +230,22 @@ impl Check {
         }
 
         self.exchange(DROPS, &[read(9, 6), read(2, 7)], &[read(2, 7)])?;
+        self.send_burst()?;
+        self.send_concurrently()?;
+
+        // Node 3 acts as a leader that is removing itself.
+        let remaining = Members::voting([1, 2].map(NodeId));
+        self.tests(FORMER);
+        self.transports[1].members_changed(&self.outside, &remaining);
+        self.exchange(FORMER, &[between(3, 2, REQUEST)], &[between(2, 3, REPLY)])?;
+
+        self.send_to_stalled_peer()?;
         self.stop_last()?;
         for number in 8..12 {
             let messages = [read(3, number), read(2, number)];
             self.exchange(DROPS, &messages, &messages[1..])?;
         }
+        self.send_to_stopped_peer()?;
         // A thread of a node may still send while the node shuts down.
         self.exchange(DROPS, &[between(3, 1, Body::TimeoutNow)], &[])?;
         self.stop_last()?;
@@ -245,11 +279,29 @@ impl Check {
         messages: &[Message],
         awaited: &[Message],
     ) -> Checked {
-        self.sent.extend(messages.iter().chain(awaited).cloned());
-        let (sender, mut missing) = (messages[0].from.0 as usize - 1, awaited.to_vec());
-        // Before retransmitting a large message, allow enough time to send it at 1 MiB/s.
-        let ticks_per_attempt = 1 + payload_of(&messages[0]) as u128 / (20 << 10);
-        for tick in 0..=self.timeout.as_millis() / REPEAT.as_millis() {
+        let mut missing = awaited.to_vec();
+        self.retransmit(rule, messages, &mut missing, 0, self.timeout)?;
+        missing
+            .first()
+            .map_or(Ok(()), |first| Err(self.lost(rule, first)))
+    }
+
+    /// Retransmits `messages` for up to `limit`, and removes those that arrive from `missing`.
+    /// Stops retransmitting once no more than `tolerated` are missing.
+    fn retransmit(
+        &mut self,
+        rule: &'static str,
+        messages: &[Message],
+        missing: &mut Vec<Message>,
+        tolerated: usize,
+        limit: Duration,
+    ) -> Checked {
+        self.sent.extend(messages.iter().chain(&*missing).cloned());
+        let sender = messages[0].from.0 as usize - 1;
+        // Before retransmitting large messages, allow enough time to send them at 1 MiB/s.
+        let bytes: usize = messages.iter().map(payload_of).sum();
+        let ticks_per_attempt = 1 + bytes as u128 / (20 << 10);
+        for tick in 0..=limit.as_millis() / REPEAT.as_millis() {
             self.tests(rule);
             if tick % ticks_per_attempt == 0 {
                 self.transports[sender].send(&self.outside, messages);
@@ -260,13 +312,19 @@ impl Check {
                 let arrived = self.judge(rule, arrival)?;
                 missing.retain(|message| *message != arrived);
             }
-            if missing.is_empty() {
-                return Ok(());
+            if missing.len() <= tolerated {
+                break;
             }
         }
-        let (timeout, lost) = (self.timeout, brief(&missing[0]));
-        let observed = format!("this did not arrive within {timeout:?}: {lost}");
-        Err(Violation::new(rule, observed))
+        Ok(())
+    }
+
+    fn lost(&self, rule: &'static str, message: &Message) -> Violation {
+        let (timeout, lost) = (self.timeout, brief(message));
+        Violation::new(
+            rule,
+            format!("this did not arrive within {timeout:?}: {lost}"),
+        )
     }
 
     /// Checks that a received message is unmodified, and has arrived at the node it was addressed
@@ -274,7 +332,7 @@ impl Check {
     fn judge(&self, rule: &'static str, (node, message): Arrival) -> Checked<Message> {
         let panicked = || Violation::new(rule, format!("a receiving thread of {node} panicked"));
         let message = message.ok_or_else(panicked)?;
-        let broken = if !self.sent.contains(&message) {
+        let broken = if !self.sent.iter().rev().any(|sent| *sent == message) {
             UNCHANGED
         } else if message.to != node {
             ADDRESSED

@@ -1,6 +1,7 @@
 //! `check_storage`: correct storages pass, and each wrong one fails for its reason.
 
 mod durable_load;
+mod overlaps;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

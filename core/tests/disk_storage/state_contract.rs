@@ -1,5 +1,7 @@
 //! `check_state_on_disk`: correct states pass, and each wrong one fails for its reason.
 
+mod replicas;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;

@@ -1,5 +1,8 @@
 //! `check_transport`: correct transports pass, and each wrong one fails for its reason.
 
+mod queues;
+
+use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -145,20 +148,26 @@ fn each_wrong_transport_fails_for_its_reason() {
     ];
     thread::scope(|scope| {
         for (fault, timeout, rule, observed) in cases {
-            scope.spawn(move || {
-                let mut timeout = timeout;
-                loop {
-                    let Err(found) = check(fault, timeout) else {
-                        panic!("{fault:?} passes");
-                    };
-                    if found.rule.contains(rule) && found.observed.contains(observed) {
-                        break;
-                    }
-                    // On a busy machine, an earlier step may have used up a short timeout.
-                    assert!(timeout < TIMEOUT, "{fault:?}: {found}");
-                    timeout = TIMEOUT.min(timeout * 4);
-                }
-            });
+            scope.spawn(move || assert_fails(fault, check, timeout, rule, observed));
         }
     });
+}
+
+fn assert_fails<F: Copy + Debug>(
+    fault: F,
+    check: fn(F, Duration) -> Result<(), Violation>,
+    mut timeout: Duration,
+    rule: &str,
+    observed: &str,
+) {
+    let fits = |found: &Violation| found.rule.contains(rule) && found.observed.contains(observed);
+    loop {
+        let checked = check(fault, timeout);
+        if checked.as_ref().is_err_and(fits) {
+            break;
+        }
+        // On a busy machine, a short timeout may have ended a step early.
+        assert!(timeout < TIMEOUT, "{fault:?}: {checked:?}");
+        timeout = TIMEOUT.min(timeout * 4);
+    }
 }

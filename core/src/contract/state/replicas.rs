@@ -1,0 +1,246 @@
+//! Checks that snapshots, restarts and batch boundaries do not affect what later commands do.
+//!
+//! A reference state only applies commands. Two replicas apply the same commands in other batches,
+//! but also crash, and take turns to catch up from each other's snapshots. Their replies and
+//! contents must match those of the reference.
+
+use std::io::{self, Write};
+
+use bytes::Bytes;
+
+use super::{OPENS, Open, SHORT, Subject, WORKS};
+use crate::contract::paused::{PauseLimit, Paused};
+use crate::contract::samples;
+use crate::contract::violation::{Checked, Violation, failed, same};
+use crate::{Applied, Bookmark, StateMachine, Time};
+
+const SAME: &str = "replies and contents depend only on the commands, not on batches or snapshots";
+const COPIES: &str = "`restore` and `restore_from` both reproduce the state of a snapshot";
+const FROZEN: &str = "a frozen state restores to the state at `freeze`, without later commands";
+const RESTORED: &str = "a command has the same reply and effect after a restore as without one";
+const REOPENED: &str = "a command has the same reply and effect after a restart as without one";
+
+/// Enough rounds for every combination of the two ways to take and to restore a snapshot, with and
+/// without a crash.
+const ROUNDS: usize = 8;
+
+/// The number of commands that makes the last snapshots exceed the usual buffers and page sizes.
+const MANY: u64 = 1100;
+
+/// The most entries that a node applies in one batch.
+const MAX_BATCH: u64 = 512;
+
+/// The index of the first command. As in a real log, the first entry is not a command.
+const FIRST_COMMAND: u64 = 2;
+
+pub(super) fn run<M: StateMachine, T: PartialEq>(subject: &mut Subject<'_, M, T>) -> Checked {
+    let mut check = Check {
+        subject,
+        commands: Vec::new(),
+        stages: Vec::new(),
+        pause_limit: PauseLimit::new(),
+    };
+    check.record_reference()?;
+    let (mut leader, mut follower) = (check.create()?, check.create()?);
+    for round in 0..ROUNDS {
+        let (freezes, streams, crashes) = (round & 1 == 0, round & 2 == 0, round & 4 == 0);
+        let stage = 3 * round;
+        check.advance(&mut leader, stage, SAME)?;
+        let (snapshot, rule) = if freezes {
+            let apply = |check: &mut Check<'_, '_, M, T>, leader: &mut _| {
+                check.advance(leader, stage + 1, SAME)
+            };
+            (check.while_frozen(&mut leader, apply)?, FROZEN)
+        } else {
+            let snapshot = leader.state.machine.try_snapshot();
+            (snapshot.map_err(failed(WORKS))?, COPIES)
+        };
+        check.reach(&mut leader, stage + 1, SAME)?;
+
+        let index = check.stages[stage].0;
+        if round % 3 == 2 {
+            // The leader's snapshot arrives while the follower is writing one of its own.
+            check.while_frozen(&mut follower, |_, to| to.restore(index, &snapshot, streams))?;
+        } else {
+            follower.restore(index, &snapshot, streams)?;
+        }
+        check.reach(&mut follower, stage, rule)?;
+        check.reach(&mut follower, stage + 1, RESTORED)?;
+
+        if crashes {
+            follower = check.crash_while_frozen(follower)?;
+            check.reach(&mut follower, stage + 2, REOPENED)?;
+        } else {
+            // A frozen state that blocks commands until it is written would hang the check here.
+            if !check.pause_limit.keeps_expiring() {
+                follower.abandon_snapshot(freezes)?;
+            }
+            check.reach(&mut follower, stage + 2, SAME)?;
+        }
+        std::mem::swap(&mut leader, &mut follower);
+    }
+    leader.state.delete();
+    follower.state.delete();
+    Ok(())
+}
+
+struct Check<'a, 'b, M, T> {
+    subject: &'a mut Subject<'b, M, T>,
+    /// Each command, with the reference's reply.
+    commands: Vec<(Bytes, Bytes)>,
+    /// The indexes at which the states are compared, with the reference's contents.
+    stages: Vec<(u64, T)>,
+    pause_limit: PauseLimit,
+}
+
+impl<M: StateMachine, T: PartialEq> Check<'_, '_, M, T> {
+    fn create(&mut self) -> Checked<Replica<M>> {
+        let state = self.subject.create()?;
+        Ok(Replica { state, applied: 0 })
+    }
+
+    fn record_reference(&mut self) -> Checked {
+        let mut reference = self.create()?;
+        reference.end_batch(FIRST_COMMAND - 1)?;
+        for stage in 0..3 * ROUNDS {
+            let (batches, size) = match stage {
+                0 => (0, 0),
+                _ if stage == 3 * (ROUNDS - 4) => (4, MANY / 4),
+                _ => (2, 1),
+            };
+            for _ in 0..batches {
+                let last = reference.applied + size;
+                for index in reference.applied + 1..=last {
+                    let command = (self.subject.command)(index - FIRST_COMMAND);
+                    let reply = reference.apply(index, &command)?;
+                    self.commands.push((command, reply));
+                }
+                reference.end_batch(last)?;
+            }
+            let contents = (self.subject.contents)(&mut reference.state.machine);
+            self.stages.push((reference.applied, contents));
+        }
+        reference.state.delete();
+        Ok(())
+    }
+
+    /// Applies the commands up to `stage`, and compares the replies.
+    fn advance(&self, replica: &mut Replica<M>, stage: usize, rule: &'static str) -> Checked {
+        let goal = self.stages[stage].0;
+        while replica.applied < goal {
+            let last = goal.min(replica.applied + MAX_BATCH);
+            for index in FIRST_COMMAND.max(replica.applied + 1)..=last {
+                let number = index - FIRST_COMMAND;
+                let (command, reply) = &self.commands[number as usize];
+                same(rule, reply, &replica.apply(index, command)?)
+                    .map_err(|why| why.after(&format!("command {number}")))?;
+            }
+            replica.end_batch(last)?;
+        }
+        Ok(())
+    }
+
+    /// Like `advance`, but also compares the contents.
+    fn reach(&mut self, replica: &mut Replica<M>, stage: usize, rule: &'static str) -> Checked {
+        self.advance(replica, stage, rule)?;
+        if (self.subject.contents)(&mut replica.state.machine) == self.stages[stage].1 {
+            return Ok(());
+        }
+        let count = replica.applied + 1 - FIRST_COMMAND;
+        let why = format!("the contents differ from those of a state that ran {count} commands");
+        Err(Violation::new(rule, why))
+    }
+
+    /// Freezes the state, runs `meanwhile`, and then writes the frozen state on another thread.
+    fn while_frozen(
+        &mut self,
+        replica: &mut Replica<M>,
+        meanwhile: impl FnOnce(&mut Self, &mut Replica<M>) -> Checked,
+    ) -> Checked<Bytes> {
+        let mut frozen = replica.state.machine.try_freeze().map_err(failed(WORKS))?;
+        let writer = Paused::start(&self.pause_limit, move |pause| {
+            pause();
+            let mut snapshot = Vec::new();
+            frozen.write_to(&mut snapshot).map_err(failed(FROZEN))?;
+            Ok(snapshot.into())
+        })?;
+        meanwhile(self, replica)?;
+        writer.finish(&mut self.pause_limit)
+    }
+
+    /// Reopens the state with any files that an unfinished snapshot leaves behind.
+    fn crash_while_frozen(&mut self, mut old: Replica<M>) -> Checked<Replica<M>> {
+        let mut frozen = old.state.machine.try_freeze().map_err(failed(WORKS))?;
+        let files = old.state.files()?;
+        frozen.write_to(&mut io::sink()).map_err(failed(WORKS))?;
+        drop(frozen);
+        old.state.delete();
+        let (state, bookmarks) = self.subject.open(&files)?;
+        let applied = bookmarks.last().map_or(Some(0), |last| {
+            (1..=old.applied).rfind(|&index| bookmark(index).bytes == *last)
+        });
+        let applied = applied.ok_or_else(|| Violation::new(OPENS, "it has an unknown bookmark"))?;
+        Ok(Replica { state, applied })
+    }
+}
+
+struct Replica<M> {
+    state: Open<M>,
+    /// The index at which the latest batch ended.
+    applied: u64,
+}
+
+impl<M: StateMachine> Replica<M> {
+    fn apply(&mut self, index: u64, command: &[u8]) -> Checked<Bytes> {
+        let at = Applied::at(index, Time::from_millis(index));
+        let reply = self.state.machine.try_apply(at, command);
+        reply.map_err(failed(WORKS))
+    }
+
+    fn end_batch(&mut self, index: u64) -> Checked {
+        self.applied = index;
+        let ended = self.state.machine.end_batch(&bookmark(index));
+        ended.map_err(failed(WORKS))
+    }
+
+    fn restore(&mut self, index: u64, mut snapshot: &[u8], streams: bool) -> Checked {
+        let restored = if streams {
+            self.state.machine.restore_from(&mut snapshot)
+        } else {
+            self.state.machine.restore(snapshot)
+        };
+        restored.map_err(failed(COPIES))?;
+        self.end_batch(index)
+    }
+
+    /// Abandons a snapshot as a node does on a full disk, either before or during `write_to`.
+    fn abandon_snapshot(&mut self, begins_to_write: bool) -> Checked {
+        let mut frozen = self.state.machine.try_freeze().map_err(failed(WORKS))?;
+        if begins_to_write {
+            // A node notices the error even if the state ignores it.
+            let _ = frozen.write_to(&mut FullDisk);
+        }
+        Ok(())
+    }
+}
+
+fn bookmark(index: u64) -> Bookmark {
+    Bookmark {
+        index,
+        bytes: samples::data(index, SHORT),
+        replaces_earlier: true,
+    }
+}
+
+struct FullDisk;
+
+impl Write for FullDisk {
+    fn write(&mut self, _: &[u8]) -> io::Result<usize> {
+        let why = "the check simulates a full disk";
+        Err(io::Error::new(io::ErrorKind::StorageFull, why))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
