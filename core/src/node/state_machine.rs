@@ -167,6 +167,10 @@ pub trait StateMachine: Send {
     /// A thread that has passed its read barrier may read at any time, even after this method has
     /// failed. So build the new state separately, and make it visible in one step.
     ///
+    /// Commands follow without a restart, so also rebuild everything that you derive from the
+    /// state, such as caches and the next free ID. A [frozen view](StateMachine::freeze) of the old
+    /// state may still exist, and writing that view must not fail.
+    ///
     /// # Errors
     /// If the snapshot cannot be read. The node stops, because it cannot continue without its
     /// state.
@@ -176,6 +180,10 @@ pub trait StateMachine: Send {
     /// out while the state machine applies further commands. Commands wait until this method
     /// returns, so for a large state, implement it with a cheaply cloned or copy-on-write data
     /// structure.
+    ///
+    /// **Later commands must not change the view,** so cloning an `Arc<Mutex<..>>` is not enough.
+    /// The node may drop a view without writing it, and a crash may leave the view's files behind.
+    /// Neither may prevent later commands or snapshots.
     ///
     /// The default uses [`snapshot`](StateMachine::snapshot), which holds the whole snapshot in
     /// memory. A node with [`DiskStorage`](crate::DiskStorage) calls `freeze`; one with
@@ -188,7 +196,8 @@ pub trait StateMachine: Send {
     }
 
     /// Like [`restore`](StateMachine::restore), but reads the snapshot as a stream. By default it
-    /// reads the whole snapshot into memory and calls `restore`.
+    /// reads the whole snapshot into memory and calls `restore`. Each `read` of the node's stream
+    /// fills its buffer, unless the snapshot ends first.
     ///
     /// # Errors
     /// If the snapshot cannot be read. This stops the node.

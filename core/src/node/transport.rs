@@ -23,6 +23,15 @@ use crate::{Outside, ThreadActivity};
 /// turns a message into bytes. Only `start`, `send`, `max_payload` and `stop` are required.
 /// [`check_transport`](crate::contract::check_transport) tests an implementation.
 ///
+/// # Dead peers
+///
+/// A node keeps sending to a peer that is down or has stopped reading. That must block neither
+/// `send` nor the messages to other peers, or one dead node stalls the cluster. With connections,
+/// give each peer its own bounded queue, and drop messages while that queue is full.
+///
+/// **Reconnect after a connection fails.** The node does not tell its transport when a peer has
+/// restarted, and `check_transport` cannot test this rule.
+///
 /// # Replies to non-members
 ///
 /// A node also replies to nodes that are not members, as far as it knows: to a leader that is
@@ -86,13 +95,18 @@ pub trait Transport: Send + Sync {
     /// If it cannot start. The node does not start then.
     fn start(&self, inbox: Inbox) -> Result<(), TransportError>;
 
-    /// Sends each message to its destination node. Called from any thread. Drop any message that
-    /// cannot be sent: the protocol retransmits it.
+    /// Sends each message to its destination node. Called from several threads at once. Drop any
+    /// message that cannot be sent: the protocol retransmits it.
     fn send(&self, outside: &Outside, messages: &[Message]);
 
     /// The maximum bytes of entries or snapshot data in one message: the sum of
     /// [`Entry::size`](crate::raft::Entry::size), or the length of a chunk. Must be at least
-    /// [`MIN_PAYLOAD`](crate::node::MIN_PAYLOAD).
+    /// [`MIN_PAYLOAD`](crate::node::MIN_PAYLOAD). One `send` can contain many messages of this size
+    /// for the same node.
+    ///
+    /// Use the same limit on all nodes, and do not lower it while a log holds larger commands. Only
+    /// proposals are checked against it, so a leader sends such a command in an oversized message.
+    /// If the transport drops that message, the follower does not catch up.
     fn max_payload(&self) -> usize;
 
     /// Returns the limits for large messages, if this transport can carry messages above

@@ -2,6 +2,8 @@
 //! block is shorter.
 //!
 //! Each checksum is seeded with the block number, so a block at the wrong position is detected too.
+//! Nothing in a checksum identifies the snapshot, however. If a disk loses a write, and returns
+//! whole blocks of an earlier snapshot at the same offsets, those blocks are accepted.
 
 use std::io::{self, SeekFrom};
 use std::ops::Range;
