@@ -2,10 +2,14 @@
 
 use std::sync::Arc;
 
-use biglock::{Batch, DiskStorage, Entry, LogReader, Storage};
+use biglock::raft::{AppendResult, Conflict};
+use biglock::{Batch, Change, Config, DiskStorage, Entry, LogReader, NodeId, Storage};
+use biglock_doubles::cluster::{appended, as_append};
 use biglock_doubles::data_folder::{entry, open, snapshot, state, vote, write};
+use biglock_doubles::manual_time::tick;
 
 use crate::folder;
+use crate::scripted::Scripted;
 
 fn commands(term: u64, many: u64, size: usize) -> Vec<Entry> {
     let command = |number| entry(term, &format!("{term}.{number}{}", "-".repeat(size)));
@@ -126,4 +130,42 @@ fn it_does_not_keep_the_folder_in_use() {
     let saved = snapshots.unwrap().save(&head, &mut |_| Ok(()));
     assert!(saved.unwrap_err().to_string().contains("closed"));
     write(&mut storage, &now(1).with_log(4, commands(1, 1, 3)));
+}
+
+#[test]
+fn entries_from_disk_follow_a_snapshot_that_was_replaced_during_its_transfer() {
+    let (folder, mut config) = (folder(), Config::new(1, [1]));
+    config.snapshot_after_bytes = 20_000;
+    let leader = Scripted::start(config, open(folder.path(), 1), ());
+    let put = || drop(leader.node.propose(vec![0; 500]).unwrap().wait().unwrap());
+    let prev_index = || {
+        leader
+            .take_sent()
+            .iter()
+            .find_map(|sent| Some(as_append(sent)?.0.0))
+    };
+    tick(&leader.node, 900);
+    let sent = leader.node.snapshot().unwrap().index;
+    // This evicts the first entries from memory, but does not trigger a snapshot.
+    (0..25).for_each(|_| put());
+    let (id, address) = (NodeId(2), String::new());
+    leader
+        .node
+        .change_members(&Change::AddLearner { id, address })
+        .unwrap();
+    tick(&leader.node, 1000);
+    let (prev, term, first) = (prev_index().unwrap(), None, 1);
+    leader.deliver(
+        1,
+        appended(AppendResult::Conflict(Conflict { prev, term, first })),
+    );
+    assert!(
+        leader.node.status().details.followers[&id]
+            .snapshot
+            .is_some()
+    );
+    leader.node.snapshot().unwrap();
+    leader.take_sent();
+    leader.deliver(1, appended(AppendResult::Matched(sent)));
+    assert_eq!(prev_index(), Some(sent));
 }
