@@ -159,6 +159,7 @@ pub(super) fn kept_version(
 /// A thread that has read part of a snapshot, and keeps it open.
 pub(super) struct OpenReader {
     pub(super) last: Position,
+    /// Returns the result of `read_with_pause`.
     thread: Paused<io::Result<Checked>>,
 }
 

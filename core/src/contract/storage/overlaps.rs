@@ -39,7 +39,13 @@ pub(super) fn run(check: &mut Check<'_>) -> Checked {
         model.restart()
     });
     let latest = &model.calls[model.calls.len().saturating_sub(REPORTED)..];
-    checked.map_err(|why| why.after(&format!("[..., {}]", latest.join(", "))))
+    checked.map_err(|mut why| {
+        why.observed += &format!(
+            "\nthe last calls, with each snapshot's index: {}",
+            latest.join(", ")
+        );
+        why
+    })
 }
 
 #[derive(Clone)]

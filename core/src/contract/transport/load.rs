@@ -75,7 +75,7 @@ impl Check {
         // nodes, and shows nothing about the sender.
         if self.reaches(1, 2, PROBE_TIME)? {
             let chunk = samples::chunk(self.transports[0].max_payload().min(ROUND_BYTES / 2));
-            if !self.flood(&chunk)? && self.reaches(2, 1, PROBE_TIME)? {
+            if !self.flood(&chunk, ROUNDS)? && self.reaches(2, 1, PROBE_TIME)? {
                 let observed = "node 2 receives nothing from node 1 while node 3 does not read";
                 return Err(Violation::new(DEAD, observed));
             }
@@ -86,7 +86,8 @@ impl Check {
 
     /// Keeps sending to node 3 after its transport has stopped.
     pub(super) fn send_to_stopped_peer(&mut self) -> Checked {
-        if self.flood(&samples::commands(0, 0))? {
+        // Fewer rounds are enough here, because there are no socket buffers to fill.
+        if self.flood(&samples::commands(0, 0), ROUNDS / 4)? {
             return Ok(());
         }
         let observed = "node 2 receives nothing from node 1 after node 3 has stopped";
@@ -95,13 +96,13 @@ impl Check {
 
     /// Sends many copies of `data` and many heartbeats to nodes 2 and 3, and returns whether node 2
     /// stays reachable. Each round waits for node 2, so that a slow link builds up no backlog.
-    fn flood(&mut self, data: &Body) -> Checked<bool> {
+    fn flood(&mut self, data: &Body, rounds: usize) -> Checked<bool> {
         let to_both = |body: &Body| [3, 2].map(|to| between(1, to, body.clone()));
         let (data, heartbeats) = (to_both(data), to_both(&samples::commands(0, 0)));
         let copies = ROUND_BYTES.checked_div(payload_of(&data[0])).unwrap_or(0);
         let clock = Clock::monotonic();
         let end = clock.now() + MAX_FLOOD_TIME.min(self.timeout / 2);
-        for _ in (0..ROUNDS).take_while(|_| clock.now() < end) {
+        for _ in (0..rounds).take_while(|_| clock.now() < end) {
             self.sent.extend(data.iter().chain(&heartbeats).cloned());
             for number in (0..copies.max(ROUND_MESSAGES)).take_while(|_| clock.now() < end) {
                 self.tests(DEAD);
