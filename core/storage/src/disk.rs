@@ -35,8 +35,8 @@
 //! # While it runs
 //!
 //! If reading the log fails, the next write starts a new segment, so that the damaged segment can
-//! be deleted once a snapshot covers its entries. The [snapshot store](snapshot::store) detects a
-//! deleted data directory.
+//! be deleted once a snapshot covers its entries. A periodic check notices
+//! [files that another program has deleted or replaced](lost_files).
 //!
 //! On a full disk, [the log comes first](space::shortage).
 //!
@@ -49,6 +49,7 @@ pub(crate) mod files;
 mod held_files;
 pub(crate) mod identity;
 pub(crate) mod log;
+mod lost_files;
 mod opening;
 mod renames;
 pub(crate) mod salvage;

@@ -12,7 +12,7 @@ use biglock::{
     Batch, Clock, Config, DiskStorage, LocalNetwork, NoLeader, Node, NodeId, Outside, Storage,
     StorageError,
 };
-use biglock_doubles::data_folder::{open, state, write};
+use biglock_doubles::data_folder::{WRITES, open, refusal, state, write};
 use biglock_doubles::disk::FakeDisk;
 use biglock_doubles::watchdog::start_node;
 
@@ -52,6 +52,33 @@ fn a_folder_keeps_its_number_and_the_registry() {
 }
 
 #[test]
+fn a_stored_registry_proves_that_the_log_was_lost() {
+    for is_registered in [false, true] {
+        let folder = folder();
+        let mut storage = open(folder.path(), 1);
+        let registry = Registry {
+            cluster: ClusterId(7),
+            folders: [(NodeId(1), Some(identity(&mut storage).unwrap().folder))].into(),
+        };
+        let mut batch = Batch::new(state(1, None));
+        batch.registry = is_registered.then_some((3, registry));
+        write(&mut storage, &batch);
+        drop(storage);
+        for name in [crate::FILE, WRITES] {
+            fs::remove_file(folder.path().join(name)).unwrap();
+        }
+        DiskStorage::open_existing(folder.path(), 1).unwrap_err();
+        if is_registered {
+            let why = refusal(folder.path(), 1);
+            assert!(why.contains(FILE) && why.contains("only copy"), "{why}");
+            assert!(!folder.path().join(crate::FILE).exists());
+        } else {
+            assert!(open(folder.path(), 1).is_new());
+        }
+    }
+}
+
+#[test]
 fn two_folders_have_different_numbers() {
     let (one, other) = (folder(), folder());
     let number = |path: &Path| identity(&mut open(path, 1)).unwrap().folder;
@@ -69,13 +96,17 @@ fn a_damaged_or_foreign_identity_is_refused() {
     let file = folder.path().join(FILE);
     let sound = fs::read(&file).unwrap();
     let refused = |id: u64, bytes: &[u8], words: &str| {
-        fs::write(&file, bytes).unwrap();
-        let other = crate::folder();
-        fs::write(other.path().join(FILE), bytes).unwrap();
-        let error = identity(&mut open(other.path(), id))
-            .unwrap_err()
-            .to_string();
-        assert!(error.contains(words) && error.contains(FILE), "{error}");
+        for has_log in [false, true] {
+            let other = crate::folder();
+            let storage = has_log.then(|| open(other.path(), id));
+            fs::write(other.path().join(FILE), bytes).unwrap();
+            let error = match storage {
+                Some(mut storage) => identity(&mut storage).unwrap_err().to_string(),
+                // The file might hold a registry, so no new log is created next to it.
+                None => refusal(other.path(), id),
+            };
+            assert!(error.contains(words) && error.contains(FILE), "{error}");
+        }
     };
     refused(2, &sound, "it belongs to node 1, and this is node 2");
     refused(1, &sound[..10], "it is damaged");

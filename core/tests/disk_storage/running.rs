@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
-use biglock::{Change, Clock, Config, LocalNetwork, Node, NodeId, Stopped, Storage};
+use biglock::{Change, Clock, Config, LocalNetwork, Node, NodeId, Outside, Stopped, Storage};
 use biglock_doubles::data_folder::open;
 use biglock_doubles::manual_time::tick;
 use biglock_doubles::watchdog::start_node;
@@ -170,6 +170,28 @@ fn only_the_loss_of_what_a_start_needs_fails_the_check() {
             .contains(FILE)
     );
     check(&deletes("lock")).unwrap();
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs a Unix")]
+fn copies_and_links_are_harmless_until_a_copy_replaces_the_log() {
+    let (data, backup) = (crate::filled(), folder());
+    let mut storage = open(data.path(), 1);
+    let (store, monitor) = (storage.snapshot_store().unwrap(), storage.monitor());
+    let warns = || {
+        store.check_files().unwrap();
+        monitor.enter(&mut Outside::caller(), "test", |state| {
+            state.has_lost_files()
+        })
+    };
+    for entry in fs::read_dir(&data).unwrap().map(Result::unwrap) {
+        let copy = backup.path().join(entry.file_name());
+        fs::copy(entry.path(), &copy).unwrap();
+        fs::hard_link(entry.path(), copy.with_extension("link")).unwrap();
+    }
+    assert!(!warns());
+    fs::rename(backup.path().join(FILE), data.path().join(FILE)).unwrap();
+    assert!(warns());
 }
 
 /// Until its `exec`, a child process has a copy of each descriptor, and so of each lock.

@@ -16,6 +16,7 @@ use biglock_raft::NodeId;
 use crate::StorageError;
 use crate::disk::log::write_numbers::LastWrites;
 use crate::disk::shared::Shared;
+pub(crate) use migration::DATABASE;
 
 /// Migrates the directory's redb database, if any, to the current log format. `last` is the content
 /// of `biglock.writes`, if readable. Returns a warning if a torn write was discarded.

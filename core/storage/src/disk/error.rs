@@ -10,9 +10,17 @@ use biglock_raft::NodeId;
 use crate::StorageError;
 use crate::error::means_no_room;
 
-/// The remedy for a node that lost its storage.
-pub(crate) const REPLACE: &str = "remove this node from the cluster and let it join under a new \
-    id, with an empty data directory: its vote is lost";
+/// The remedy for a node that lost data. The node cannot know whether it is the only member, or
+/// whether the others have the same fault, so the advice must be safe in those cases too.
+pub(crate) const REPLACE: &str = "keep all remaining files, which may be the only copy. If the \
+    other members still serve your data, remove this node from the cluster, and add one with a new \
+    id and a new directory. If there are none, or a majority cannot be started with its data, \
+    follow `biglock recover --help`";
+
+/// The remedy for a node that was given the wrong directory. If two members with swapped volumes
+/// got empty directories instead, they would bootstrap a second cluster.
+pub(crate) const OWN_DIRECTORY: &str = "each node needs a directory of its own, and a node that \
+    has run before needs the one that it had, never an empty one";
 
 /// An error with the failed operation, the cause and the remedy.
 pub(crate) fn failed(action: &str, file: &Path, cause: impl Display, remedy: &str) -> StorageError {
@@ -65,7 +73,10 @@ pub(crate) fn damaged(file: &Path, what: impl Display) -> StorageError {
 pub(super) fn vanished(path: &Path) -> StorageError {
     let path = path.display();
     let problem = format!("{path} was deleted, moved or replaced while the node used it");
-    let remedy = format!("if it was only moved, start the node with it; otherwise {REPLACE}");
+    let remedy = format!(
+        "if it was only moved, or replaced by an up-to-date copy, start the node with it; \
+         otherwise {REPLACE}"
+    );
     StorageError::with_remedy(problem, &remedy)
 }
 
@@ -95,7 +106,7 @@ pub(crate) fn unknown_format(version: u8, known: &str) -> String {
 /// The message for node `id` when it finds that the log belongs to node `owner`.
 pub(crate) fn other_owner(owner: NodeId, id: NodeId) -> String {
     format!(
-        "it belongs to {owner}, and this is {id}; correct the id, or give this node a directory \
-         of its own"
+        "it belongs to {owner}, and this is {id}; delete nothing, and check the id, the path and \
+         the mounted volume: {OWN_DIRECTORY}"
     )
 }

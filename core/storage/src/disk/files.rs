@@ -5,7 +5,7 @@ use std::fs::{self, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{self, Path, PathBuf};
 
-use super::error::failed;
+use super::error::{OWN_DIRECTORY, failed};
 use super::held_files::when_released;
 use crate::StorageError;
 
@@ -32,6 +32,11 @@ pub trait File: Read + Write + Seek + Send + fmt::Debug {
     fn names(&self) -> u64 {
         0
     }
+
+    /// The file's device and inode numbers, on platforms that report them.
+    fn id(&self) -> Option<FileId> {
+        None
+    }
 }
 
 /// The directory of a node. Names are relative to it.
@@ -44,6 +49,11 @@ pub trait Folder: Send + Sync + fmt::Debug {
 
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Box<dyn File>>;
+
+    /// The length of an existing file.
+    fn length_of(&self, name: &str) -> io::Result<u64> {
+        self.open(name)?.length()
+    }
 
     /// Creates an empty file, or empties an existing one.
     fn create(&self, name: &str) -> io::Result<Box<dyn File>>;
@@ -93,6 +103,12 @@ impl File for fs::File {
         self.metadata().map_or(u64::MAX, |known| known.nlink())
     }
 
+    #[cfg(unix)]
+    fn id(&self) -> Option<FileId> {
+        use std::os::unix::fs::MetadataExt;
+        self.metadata().ok().map(|known| (known.dev(), known.ino()))
+    }
+
     #[cfg(windows)]
     fn names(&self) -> u64 {
         winapi_util::file::information(self).map_or(u64::MAX, |known| known.number_of_links())
@@ -108,7 +124,7 @@ pub(crate) struct RealFolder {
 }
 
 /// A file's device and inode numbers. Both are zero on platforms other than Unix.
-type FileId = (u64, u64);
+pub(super) type FileId = (u64, u64);
 
 fn file_id(path: &Path) -> io::Result<FileId> {
     #[cfg(unix)]
@@ -124,6 +140,11 @@ impl RealFolder {
     /// Durably creates the directory and its parents, if they do not exist.
     pub(crate) fn make(path: &Path) -> io::Result<RealFolder> {
         make(path, &mut sync)?;
+        RealFolder::at(path)
+    }
+
+    /// Refers to a directory that may not exist, without creating it.
+    pub(super) fn at(path: &Path) -> io::Result<RealFolder> {
         // Make the path absolute, in case the process later changes its working directory.
         let path = path::absolute(path)?;
         Ok(RealFolder { path, anchor: None })
@@ -161,6 +182,11 @@ impl Folder for RealFolder {
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
         let file = when_released(|| read_write().open(self.path(name)))?;
         Ok(Box::new(file))
+    }
+
+    /// Does not open the file, which on Windows would wait for a program that is copying it.
+    fn length_of(&self, name: &str) -> io::Result<u64> {
+        Ok(fs::metadata(self.path(name))?.len())
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
@@ -249,12 +275,21 @@ fn make(folder: &Path, sync: SyncFolder<'_>) -> io::Result<()> {
                 let what = format!("{} exists and is not a directory", path.display());
                 return Err(io::Error::new(ErrorKind::AlreadyExists, what));
             }
-            Err(_) => sync(above(path))?,
+            Err(_) => sync_parent(path, sync)?,
             // Retrying a failed fsync proves nothing, so the next attempt must start over.
-            Ok(()) => sync(above(path)).inspect_err(|_| drop(fs::remove_dir(path)))?,
+            Ok(()) => sync_parent(path, sync).inspect_err(|_| drop(fs::remove_dir(path)))?,
         }
     }
     Ok(())
+}
+
+/// Fsyncs the parent of a new directory. That is impossible if this user may write to the parent
+/// but not list it. The new entry's durability is then left to the file system.
+fn sync_parent(folder: &Path, sync: SyncFolder<'_>) -> io::Result<()> {
+    match sync(above(folder)) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+        synced => synced,
+    }
 }
 
 /// Fsyncs the ancestors of an existing directory, within its file system. The directory may have
@@ -318,8 +353,8 @@ impl FileLock {
         match file.try_lock() {
             Ok(()) => Ok(FileLock(file)),
             Err(TryLockError::WouldBlock) => Err(StorageError::new(format!(
-                "{} is in use: another node is running on it; stop that node, or give this one a \
-                 directory of its own",
+                "{} is in use: another node is running on it; stop that node if it is an earlier \
+                 run of this one, and otherwise check the path: {OWN_DIRECTORY}",
                 folder.display()
             ))),
             Err(TryLockError::Error(cause)) => Err(fail(cause)),
@@ -366,6 +401,14 @@ mod tests {
         )
         .unwrap();
         make(root.path(), &mut |_| Err(ErrorKind::Other.into())).unwrap_err();
+    }
+
+    #[test]
+    fn a_directory_is_created_in_a_parent_that_cannot_be_listed() {
+        let root = tempfile::tempdir().unwrap();
+        let data = root.path().join("data");
+        make(&data, &mut |_| Err(ErrorKind::PermissionDenied.into())).unwrap();
+        assert!(data.is_dir());
     }
 
     #[test]

@@ -25,7 +25,7 @@ use super::shared::Shared;
 use crate::StorageError;
 use crate::error::means_no_room;
 
-const FILE: &str = "identity.biglock";
+pub(super) const FILE: &str = "identity.biglock";
 /// The temporary name of a new identity file, until it is durable. If a file with this name is
 /// left over, the last update has failed.
 const UNFINISHED: &str = "identity.new";
@@ -63,11 +63,16 @@ pub(super) fn read(folder: &dyn Folder, node: NodeId) -> Result<Option<Identity>
     decode(&bytes, &path, node).map(Some)
 }
 
+/// Reads the identity of a stopped node, if its file is intact. Needs no write access.
+pub fn read_identity(folder: &Path, node: NodeId) -> Option<Identity> {
+    let path = folder.join(FILE);
+    decode(&fs::read(&path).ok()?, &path, node).ok()
+}
+
 /// The ID of a data directory, if its identity file is intact and shows that the cluster knows
 /// `node` by that ID. Needs no write access.
 pub fn registered_folder(folder: &Path, node: NodeId) -> Option<StorageId> {
-    let path = folder.join(FILE);
-    let identity = decode(&fs::read(&path).ok()?, &path, node).ok()?;
+    let identity = read_identity(folder, node)?;
     let (_, registry) = identity.registry?;
     registry
         .folders

@@ -1,7 +1,7 @@
 //! Opens a data directory: locks it, creates or recovers its log, and rewrites the log's tail if
 //! that may not be durable.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use super::log::recovery::{self, Recovered};
 use super::log::segment::{self, Segment};
 use super::log::state::State;
 use super::log::write_numbers::{self, LastWrites, WriteNumbers};
+use super::lost_files::ActiveLog;
 use super::shared::Shared;
 use super::sizes::Sizes;
 use super::snapshot::format;
@@ -39,7 +40,8 @@ const LOCKED: &[&str] = if cfg!(windows) {
 
 impl DiskStorage {
     /// Opens a node's data directory. If the directory is missing or empty, initialises it for a
-    /// new node, and makes it durable before returning.
+    /// new node, and makes it durable before returning. After a node's first start, prefer
+    /// [`open_existing`](DiskStorage::open_existing).
     ///
     /// Reads and checks the whole log. If a crash interrupted the last write, that write is
     /// [dropped](DiskStorage::dropped).
@@ -62,6 +64,37 @@ impl DiskStorage {
         id: impl Into<NodeId>,
     ) -> Result<DiskStorage, StorageError> {
         DiskStorage::open_checked(path.as_ref(), id.into(), unfinished::check)
+    }
+
+    /// Like [`open`](DiskStorage::open), but refuses a directory without a node's data.
+    ///
+    /// Use this after a node's first start, and after a restore. If a volume is not mounted, `open`
+    /// starts an empty node. A majority of the initial members that start empty will bootstrap a
+    /// second cluster, and acknowledge writes that the real cluster never receives.
+    ///
+    /// Any directory that `open` has initialised counts as data, in this or an earlier release,
+    /// even if its node was never added to a cluster.
+    ///
+    /// ```
+    /// use biglock::DiskStorage;
+    /// # let temporary = tempfile::tempdir()?;
+    /// # let path = temporary.path().join("node-1");
+    /// assert!(DiskStorage::open_existing(&path, 1).is_err());
+    /// drop(DiskStorage::open(&path, 1)?);
+    /// let storage = DiskStorage::open_existing(&path, 1)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// If the directory is missing or has no log. Nothing is created then, not even a lock file.
+    /// Also fails whenever `open` does.
+    pub fn open_existing(
+        path: impl AsRef<Path>,
+        id: impl Into<NodeId>,
+    ) -> Result<DiskStorage, StorageError> {
+        let (path, id) = (path.as_ref(), id.into());
+        require_log(path, id)?;
+        DiskStorage::open(path, id)
     }
 
     /// Opens a directory for `biglock restore` or `biglock recover`, which are still filling it.
@@ -123,8 +156,11 @@ impl DiskStorage {
         segments.retain(|first| *first < segment.first);
         segments.push(segment.first);
         delete_leftovers(&shared, &mut segments, &index, state.now.snapshot);
+        let (active, snapshot) = (ActiveLog::of(&segment), state.now.snapshot);
         shared.enter("set the index", |state| {
-            (state.index, state.last_segment) = (index, segment.first);
+            state.index = index;
+            state.watch.set_log(active);
+            state.watch.set_snapshot(snapshot);
         });
         Ok(DiskStorage {
             snapshots: Snapshots::new(&shared),
@@ -144,6 +180,51 @@ impl DiskStorage {
     }
 }
 
+/// Fails unless the directory has a log, in any format. Changes nothing.
+fn require_log(path: &Path, id: NodeId) -> Result<(), StorageError> {
+    let remedy = "check the path, and that this user may read the directory";
+    let unlisted = |cause| failed("list", path, cause, remedy);
+    let folder = RealFolder::at(path).map_err(unlisted)?;
+    let names = match folder.names() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        names => names.map_err(unlisted)?,
+    };
+    let is_log =
+        |name: &str| segment::first_write(name).is_some() || name == compat::redb::DATABASE;
+    if names.iter().any(|name| is_log(name)) {
+        return Ok(());
+    }
+    let path = folder.path("");
+    let problem = format!(
+        "existing data is required, but {} has no log",
+        path.display()
+    );
+    let remedy = format!(
+        "check the path, and that the volume is mounted. Allow an empty start only if {id} has \
+         never run. If its log is lost, {REPLACE}"
+    );
+    Err(StorageError::with_remedy(problem, &remedy))
+}
+
+/// The name of a file which proves that this directory once had a log, if there is one.
+fn evidence_of_log(
+    folder: &dyn Folder,
+    id: NodeId,
+    last: Option<&LastWrites>,
+) -> Result<Option<String>, StorageError> {
+    let names = folder.names().map_err(unreadable(&folder.path("")))?;
+    if last.is_some_and(|last| last.acknowledged > 0) {
+        return Ok(Some(write_numbers::FILE.into()));
+    }
+    // Snapshots and registries are written only once a log exists.
+    if let Some(snapshot) = names.iter().find(|name| format::is_complete(name)) {
+        return Ok(Some(snapshot.clone()));
+    }
+    let has_registry = names.iter().any(|name| name == identity::FILE)
+        && identity::read(folder, id)?.is_some_and(|identity| identity.registry.is_some());
+    Ok(has_registry.then(|| identity::FILE.into()))
+}
+
 /// Creates the log of a new node. Returns the number of its first write.
 fn create_log(
     folder: &dyn Folder,
@@ -151,17 +232,11 @@ fn create_log(
     last: Option<&LastWrites>,
 ) -> Result<u64, StorageError> {
     let path = folder.path(&segment::name(1));
-    let names = folder.names().map_err(unreadable(&folder.path("")))?;
-    let evidence = match last {
-        Some(last) if last.acknowledged > 0 => Some(write_numbers::FILE),
-        // Snapshots are written only once a log exists, so a snapshot proves that the log was lost.
-        _ => (names.iter().map(String::as_str)).find(|name| format::is_complete(name)),
-    };
-    if let Some(evidence) = evidence {
-        return Err(StorageError::new(format!(
-            "{} is missing, but {evidence} shows that this node has written to it ({REPLACE})",
-            path.display(),
-        )));
+    if let Some(evidence) = evidence_of_log(folder, id, last)? {
+        let path = path.display();
+        let problem =
+            format!("{path} is missing, but {evidence} shows that this node has written to it");
+        return Err(StorageError::with_remedy(problem, REPLACE));
     }
     let remedy = "check the free disk space, and that this user may write to the directory";
     Segment::create(folder, &State::new(id), &[])
@@ -192,6 +267,7 @@ fn continue_log(
     // acknowledged write to the segment, nothing proves that its directory entry is durable.
     let is_empty = log.last.is_none() && !created;
     let acknowledged = last.map_or(0, |last| last.acknowledged);
+    let last_write = log.last.as_ref().map(|last| last.offset);
     if let Some(doubtful) = log.last.take().filter(|_| acknowledged < writes) {
         let mut before = log.state.clone();
         before.now = doubtful.before;
@@ -204,7 +280,7 @@ fn continue_log(
         Ok(with_room(shared, || Segment::create(folder, &log.state, &[]))?.0)
     } else {
         let file = folder.open(&segment::name(log.segment.first))?;
-        Segment::resume(file, &log.segment, log.end)
+        Segment::resume(file, &log.segment, last_write, log.end)
     }
 }
 

@@ -80,6 +80,9 @@ pub fn salvage_in(
         log.record_gap("the end of the log", log.writes + 1, acknowledged);
     }
     let base = log.choose_snapshot(folder.clone(), sizes)?;
+    if segments.is_empty() && base.index > 0 {
+        log.damage.push("all files of the log".into());
+    }
     if log.damage.is_empty() && log.is_complete() {
         return Ok(None);
     }
@@ -87,7 +90,8 @@ pub fn salvage_in(
     let entries = entries.unwrap_or_default();
     let kept = base.index + entries.len() as u64;
     if kept == 0 {
-        let why = "it has no intact snapshot, and its log lacks the first entry: use a backup";
+        let why = "it has no intact snapshot, and its log lacks the first entry: use a backup, or \
+            another node's data directory";
         return Err(refused(path, why));
     }
     log.rewrite(&*folder, &segments, id, base, entries)

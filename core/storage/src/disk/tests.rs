@@ -5,6 +5,7 @@ mod damage;
 mod failures;
 mod fake_disk;
 mod full_disk;
+mod lost_files;
 mod numbers;
 mod old_files;
 mod pace;

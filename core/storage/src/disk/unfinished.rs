@@ -21,9 +21,11 @@ pub const UNFINISHED: &str = "biglock.unfinished";
 /// The cause and the remedy for a directory that is refused because of its marker.
 pub fn unfinished_message(folder: &Path) -> String {
     format!(
-        "{} is incomplete, because `biglock restore` or `biglock recover` has not finished it: if \
-         that command is no longer running, empty the directory and run it again. But if a node \
-         has run there since and you need its data, delete only the file {UNFINISHED}",
+        "{} is incomplete, because `biglock restore` or `biglock recover` has not finished it. If \
+         a node has run there and you need its data, delete only the file {UNFINISHED}. Otherwise, \
+         once that command has ended, run it again with a new directory. To reuse this one, delete \
+         only log-*.biglock, snapshot-*.biglock, identity.biglock, commands.biglock, \
+         biglock.writes, biglock.redb and, last, {UNFINISHED}",
         folder.display()
     )
 }

@@ -182,7 +182,7 @@ pub const MODELS: &[Model] = &[
     },
     Model {
         name: "storage-presence",
-        property: "a segment that the storage itself replaces is not taken for a deleted one",
+        property: "a file that the storage itself replaces is not taken for a lost one",
         threads: 2,
         goals: &["the files are there", "a segment is freed"],
         body: races::presence,

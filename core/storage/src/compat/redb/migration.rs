@@ -20,7 +20,7 @@ use crate::disk::shared::Shared;
 use crate::disk::snapshot::store::Snapshots;
 
 /// The database in the folder of an earlier version.
-pub(super) const DATABASE: &str = "biglock.redb";
+pub(crate) const DATABASE: &str = "biglock.redb";
 
 /// The size of the entries in one record, in bytes.
 const RECORD: usize = 1 << 20;

@@ -20,7 +20,7 @@ use biglock_base::codec::{self, Malformed};
 use biglock_raft::{Entry, NodeId, Position, Snapshot, SnapshotHead, Stored, Term};
 use redb::{Database, ReadOnlyTable, ReadableDatabase, TableDefinition, TableError, TableHandle};
 
-use crate::disk::error::{other_owner, unknown_format};
+use crate::disk::error::{OWN_DIRECTORY, other_owner, unknown_format};
 use crate::disk::log::recovery::{check_term, missing};
 use crate::disk::log::state::{Progress, State};
 
@@ -64,8 +64,8 @@ fn malformed(record: &str) -> impl Fn(Malformed) -> Problem {
 pub(super) fn read_state(database: &Database, id: NodeId) -> Result<State, Problem> {
     let record = open(database, STATE)?.map(|table| table.get(()));
     let Some(record) = record.transpose()?.flatten() else {
-        let why = "it is not a Biglock database; give the node a directory of its own";
-        return Err(Problem::Refused(why.into()));
+        let why = format!("it is not a Biglock database; check the path: {OWN_DIRECTORY}");
+        return Err(Problem::Refused(why));
     };
     let state = decode_state(record.value())?;
     if state.node == id {

@@ -20,7 +20,7 @@ fn reopen(disk: &FakeDisk, name: &str) -> Option<(Stored, Option<String>)> {
             let error = error.to_string();
             let folder = format!("folder{}", std::path::MAIN_SEPARATOR);
             assert!(error.contains(&folder), "{name}: {error}");
-            let remedies = ["new id", "use the version that wrote it", "correct the id"];
+            let remedies = ["new id", "use the version that wrote it", "check the id"];
             assert!(
                 remedies.iter().any(|remedy| error.contains(remedy)),
                 "{name}: {error}"
@@ -195,4 +195,19 @@ fn a_dropped_write_is_reported_as_possibly_acknowledged() {
         );
         assert!(!warning.contains("all that was acknowledged"), "{warning}");
     }
+}
+
+#[test]
+fn the_log_of_another_node_is_not_deleted_as_obsolete() {
+    let (disk, _) = lived(ALL_SEGMENTS[0], life().len());
+    let (other, name) = (FakeDisk::default(), segment::name(1));
+    let folder = Arc::new(other.clone());
+    DiskStorage::open_in(folder, NodeId(2), Sizes::default(), Clock::manual()).unwrap();
+    assert_eq!(disk.file(&name), None);
+    disk.put(&name, &other.content(&name));
+    let why = open(&disk).unwrap_err().to_string();
+    for part in ["belongs to node 2", "never an empty one"] {
+        assert!(why.contains(part), "{why}");
+    }
+    assert_eq!(disk.content(&name), other.content(&name));
 }

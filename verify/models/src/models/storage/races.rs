@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use biglock::{Snapshot, SnapshotStore, StorageError};
+use biglock::{Outside, Snapshot, SnapshotStore, StorageError};
 use biglock_doubles::disk::FakeDisk;
 
 use super::reference::{check_data, head, snapshot};
@@ -35,6 +35,16 @@ fn share(world: &World, driver: Driver) -> Arc<Mutex<Driver>> {
 
 /// Lets the disk thread run these steps, and checks the storage when all threads have ended.
 fn race(world: &World, driver: Driver, steps: &'static [Step]) {
+    race_and_check(world, driver, steps, || {});
+}
+
+/// Like [`race`], and also runs `check` when all threads have ended.
+fn race_and_check(
+    world: &World,
+    driver: Driver,
+    steps: &'static [Step],
+    check: impl FnOnce() + Send + 'static,
+) {
     let driver = share(world, driver);
     let there = driver.clone();
     world.thread("disk", move |_| there.lock().unwrap().run(steps));
@@ -42,6 +52,7 @@ fn race(world: &World, driver: Driver, steps: &'static [Step]) {
         // Only the storage thread is left. It runs until it sleeps.
         checker::stop_exploring();
         checker::yield_now();
+        check();
         let mut driver = driver.lock().unwrap();
         driver.folder.controls().mutexes = None;
         driver.folder.controls().during_sync = None;
@@ -296,12 +307,13 @@ pub fn room_of_spare(world: &World) {
     race(world, driver, &[Append(1, 20)]);
 }
 
-/// Runs `check_files` while the storage starts a new segment and deletes the old one, or closes.
-/// The check must not report a lost file.
+/// Runs `check_files` while the storage replaces its segment and its snapshot, or closes. The check
+/// must not report a lost file.
 pub fn presence(world: &World) {
     let driver = used(world, Layout::Prepared);
     let cases: [&[Step]; 2] = [&[Append(1, 900), Put(20), Jobs], &[Close]];
     let steps = world.choose(cases);
+    let monitor = driver.opened().storage.monitor();
     let (store, there) = (driver.opened().store.clone(), world.clone());
     world.thread("transfer", move |_| {
         if let Err(error) = store.check_files() {
@@ -309,7 +321,12 @@ pub fn presence(world: &World) {
         }
         there.reached("the files are there");
     });
-    race(world, driver, steps);
+    race_and_check(world, driver, steps, move || {
+        let warns = monitor.enter(&mut Outside::caller(), "look for a warning", |state| {
+            state.has_lost_files()
+        });
+        assert!(!warns, "the storage warns of a lost file on a sound disk");
+    });
 }
 
 /// The transfer thread discards an obsolete received snapshot, while the storage deletes old files

@@ -42,6 +42,14 @@ fn everything_in_the_database_moves() {
     }
 }
 
+#[test]
+fn a_database_counts_as_existing_data() {
+    let folder = tempfile::tempdir().unwrap();
+    drop(old(folder.path(), 1));
+    crate::DiskStorage::open_existing(folder.path(), 1).unwrap();
+    assert!(!folder.path().join(FILE).exists());
+}
+
 /// If the directory fsync after the deletion failed, a power failure can bring the database back.
 #[test]
 fn a_database_that_reappears_does_not_block_the_newer_log() {
