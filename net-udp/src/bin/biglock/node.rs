@@ -9,7 +9,7 @@ mod trace_writer;
 
 use std::fs;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{self, Path};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::thread;
@@ -72,7 +72,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     udp.keys = settings.keys.clone();
     let keys = KvStore::new();
     let transport = UdpTransport::bind(udp)?.with_kv_reader(keys.clone());
-    let storage = ReportingStorage::open(id, &settings.storage, events.as_ref())?;
+    let storage = ReportingStorage::open(&settings, events.as_ref())?;
     let is_new = storage.is_new;
     let is_first_start = is_new || matches!(settings.storage, StorageKind::Memory);
     let warnings = plausibility::check(&settings, is_first_start)?;
@@ -102,15 +102,17 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     // Warn about an empty data directory, since it may mean lost data. Nodes of `biglock demo`
     // (which sets `scratch`) are expected to start empty.
-    if is_new && settings.scratch.is_none() {
-        let check = if node.status().members.is_empty() {
-            "has run in this cluster before, stop it now, remove it, and add a node with a new ID \
-             and an empty data directory."
-        } else {
-            "ran before, stop it now: its vote and log are missing."
-        };
+    if let StorageKind::Folder(folder) = &settings.storage
+        && is_new
+        && settings.scratch.is_none()
+    {
+        let folder = path::absolute(folder).unwrap_or_else(|_| folder.clone());
         print_stderr(format_args!(
-            "the data directory was empty: starting as a new node. If {id} {check}"
+            "the data directory was empty: starting as a new node in {}. Add --require-data to all \
+             later starts. If {id} ran before, stop it now, and start it with the directory that \
+             it had. If that is lost, replace the node under a new ID while the other members \
+             serve your data, or else follow `biglock recover --help`.",
+            folder.display()
         ));
     }
     for warning in warnings {

@@ -9,7 +9,7 @@ use biglock::{
 };
 
 use super::event_writer::EventWriter;
-use super::settings::StorageKind;
+use super::settings::{Settings, StorageKind};
 use crate::new_folder;
 use crate::node_event::NodeEvent;
 
@@ -27,15 +27,19 @@ pub struct ReportingStorage {
 impl ReportingStorage {
     /// Opens the storage of this node.
     pub fn open(
-        id: NodeId,
-        storage: &StorageKind,
+        settings: &Settings,
         events: Option<&EventWriter>,
     ) -> anyhow::Result<ReportingStorage> {
-        let (inner, is_new): (Box<dyn Storage>, bool) = match storage {
+        let id = settings.config.id;
+        let (inner, is_new): (Box<dyn Storage>, bool) = match &settings.storage {
             StorageKind::Memory => (Box::new(MemoryStorage::new()), false),
             StorageKind::Folder(folder) => {
                 new_folder::refuse_unfinished(folder)?;
-                let store = DiskStorage::open(folder, id)?;
+                let store = if settings.require_data {
+                    DiskStorage::open_existing(folder, id)?
+                } else {
+                    DiskStorage::open(folder, id)?
+                };
                 let is_new = store.is_new();
                 (Box::new(store), is_new)
             }

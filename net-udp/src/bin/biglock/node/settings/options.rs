@@ -66,14 +66,16 @@ pub struct NodeOptions {
     /// The address to listen on, e.g. 127.0.0.1:7001
     #[arg(long, value_name = "ADDR", value_parser = value_parsers::ip_address)]
     pub listen: Option<SocketAddr>,
-    /// The other nodes, e.g. `2=127.0.0.1:7002,3=node-3.example:7003`. At every start, list either
-    /// the cluster's initial members or its current members. The list may include this node. For a
-    /// single-node cluster, list only this node. Host names are resolved again every 10 s
+    /// The other nodes, e.g. `2=127.0.0.1:7002,3=node-3.example:7003`. The list may include this
+    /// node, which always counts. All initial members' lists must be equal: a node with a shorter
+    /// list counts a different majority, which can lose writes. For a single-node cluster, list
+    /// only this node. At later starts, list either the initial or the current members. Editing
+    /// --peers adds no member; use `biglock members add`. Host names are resolved again every 10 s
     #[arg(long, value_name = "ID=ADDR")]
     pub peers: Option<Vec<Peers>>,
     /// Wait until `biglock members add` adds this node to a running cluster. List the nodes of that
-    /// cluster in `--peers`. A new node needs an empty data directory and an ID that the cluster
-    /// has never used
+    /// cluster in `--peers`. A new node needs a new data directory and an ID that the cluster has
+    /// never used. A cluster's initial members do not use --join
     #[arg(long)]
     pub join: bool,
     /// The largest datagram to send, in bytes, up to 65507. Larger messages are sent in fragments
@@ -101,6 +103,11 @@ pub struct NodeOptions {
     /// The data directory, which holds the term, vote, log and snapshots
     #[arg(long, value_name = "DIR", conflicts_with = "memory")]
     pub data: Option<PathBuf>,
+    /// Refuse to start if the data directory has no node's data, as when its volume is not mounted.
+    /// Set this after every node's first start, and after a restore or recovery. Otherwise members
+    /// that restart without their data can form a second, empty cluster
+    #[arg(long, conflicts_with = "memory")]
+    pub require_data: bool,
     /// Keep all data in memory. For tests only: a node that loses its vote may vote twice in one
     /// term
     #[arg(long)]
@@ -132,6 +139,7 @@ impl NodeOptions {
             check_processes: self.check_processes.or(other.check_processes),
             key_file: self.key_file.or(other.key_file),
             data,
+            require_data: self.require_data || other.require_data,
             memory,
             seed: self.seed.or(other.seed),
         }

@@ -106,6 +106,9 @@ fn options(mut keys: Keys<'_>) -> anyhow::Result<(NodeOptions, ElectionOptions)>
         check_processes: keys.take("check-processes", "check-processes = false")?,
         key_file: keys.take_path("key-file", "key-file = \"/etc/biglock/keys\"")?,
         data: keys.take_path("data", "data = \"./node-1\"")?,
+        require_data: keys
+            .take("require-data", "require-data = true")?
+            .unwrap_or(false),
         memory: keys.take("memory", "memory = true")?.unwrap_or(false),
         seed: keys.take("seed", "seed = 42")?,
     };
