@@ -41,4 +41,4 @@ pub use file::save;
 pub use format::{Backup, BackupInfo, verify};
 pub use new_cluster::{RestoreOptions, first_term, restore, restore_with};
 #[doc(hidden)]
-pub use survivor::only_member;
+pub use survivor::{cluster_of, only_member};

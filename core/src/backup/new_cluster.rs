@@ -31,7 +31,9 @@ pub struct RestoreOptions {
 
 /// Writes a backup to a new storage, as the state of a new cluster whose only member is node `id`.
 /// Start that node with this storage and `Config::new(id, [id])`, and then add the other members.
-/// They may have any node IDs.
+/// They may have any node IDs. Reopen a restored directory with
+/// [`open_existing`](crate::DiskStorage::open_existing), because this node would bootstrap an empty
+/// cluster by itself if its volume were missing.
 ///
 /// The new cluster starts without [sessions](crate::Node::call), and adds a random offset to its
 /// session IDs so that it never reuses an old one. A client of the old cluster therefore gets

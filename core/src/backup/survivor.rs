@@ -3,8 +3,35 @@
 use std::collections::BTreeMap;
 
 use super::first_term;
-use crate::raft::{ClusterId, Registry, StorageId};
-use crate::{Batch, Entry, HardState, Member, Members, NodeId, Payload, Stored, Term};
+use crate::node::read_sessions;
+use crate::raft::{ClusterId, Identity, Registry, StorageId};
+use crate::{
+    Batch, Entry, HardState, Member, Members, NodeId, Payload, SnapshotStore, Stored, Term,
+};
+
+/// The cluster that a survivor belonged to, or `None` if the survivor knows of no registry. The
+/// identity file may be lost or lag behind, so this falls back on the log and then the snapshot.
+pub fn cluster_of(
+    identity: Option<Identity>,
+    stored: &Stored,
+    store: Option<&dyn SnapshotStore>,
+) -> Option<ClusterId> {
+    if let Some((_, registry)) = identity.and_then(|identity| identity.registry) {
+        return Some(registry.cluster);
+    }
+    let logged = stored
+        .log
+        .iter()
+        .filter_map(|(_, entry)| match &entry.payload {
+            Payload::Registry(registry) => Some(registry.cluster),
+            _ => None,
+        });
+    logged.last().or_else(|| {
+        let mut data = store?.open(stored.snapshot.as_ref()?.last).ok()?;
+        let sessions = read_sessions(&mut data).ok()?;
+        sessions.registry().map(|(_, registry)| registry.cluster)
+    })
+}
 
 /// Builds the storage batch that makes node `id` the only member of a cluster with a new identity.
 /// Once the node becomes leader, it commits these entries, and with them the whole existing log.

@@ -1,5 +1,7 @@
 //! `biglock recover`: a cluster whose majority is lost.
 
+mod lost_files;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
@@ -292,6 +294,52 @@ fn the_only_member_is_recovered_if_its_identity_is_damaged_deleted_or_replaced()
     recovers("deleted");
     identity().expect("a new identity");
     recovers("replaced");
+}
+
+#[test]
+fn the_old_cluster_is_printed_even_without_the_identity_file() {
+    for has_snapshot in [false, true] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let old = folder.path().join("old");
+        let node = with_one_deposit(&old);
+        let (id, address) = (NodeId(2), String::new());
+        node.change_members(&Change::AddLearner { id, address })
+            .expect("a learner");
+        if has_snapshot {
+            node.snapshot().expect("a snapshot");
+        }
+        drop(node);
+        let identity = biglock::disk_parts::read_identity(&old, NodeId(1)).expect("an identity");
+        let cluster = identity.registry.expect("a registry").1.cluster.0;
+        let prints_it = |name: &str| {
+            let recovered = recover(1, &old, &folder.path().join(name));
+            for words in [
+                &format!("old cluster     {cluster:016x}"),
+                "only the newest",
+            ] {
+                assert!(recovered.stdout.contains(words), "{recovered:?}");
+            }
+        };
+        prints_it("with");
+        fs::remove_file(old.join("identity.biglock")).expect("a file");
+        prints_it("without");
+    }
+}
+
+#[test]
+fn the_snapshot_is_salvaged_if_the_whole_log_is_deleted() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [old, new] = ["old", "new"].map(|name| folder.path().join(name));
+    with_one_deposit(&old).snapshot().expect("a snapshot");
+    for name in ["log-000000000001.biglock", "biglock.writes"] {
+        fs::remove_file(old.join(name)).expect("a file");
+    }
+    recover(1, &old, &new).failed_with(&["is missing", "--salvage"]);
+    let mut command = biglock(&["recover", "--id=1", "--salvage", "--data"]);
+    Program::start(command.arg(&old).arg("--into").arg(&new))
+        .ended()
+        .succeeded();
+    assert_eq!(own_program::<u32>(&new).expect("a node").1, 1);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! nodes from starting on a half-written directory, and a failed command removes what it added.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
 use std::path::{self, Path, PathBuf};
 
@@ -12,6 +12,9 @@ use biglock::{NodeId, Term};
 
 use crate::{shell, value_parsers};
 
+/// The name of the lock file. A running node locks both this file and one of its data files.
+pub const LOCK: &str = "lock";
+
 /// A data directory that is being filled. Unless it is [completed](NewFolder::complete), dropping
 /// this guard deletes the files and directories that were added.
 pub struct NewFolder {
@@ -19,7 +22,7 @@ pub struct NewFolder {
     /// The directories that `begin` had to create, deepest first.
     created: Vec<PathBuf>,
     /// The names that were already in the directory, which the cleanup on drop must keep. `None`
-    /// disables file cleanup: before the marker file is created, and after `complete`.
+    /// disables file cleanup: until the directory is claimed, and once the marker is removed.
     found: Option<Vec<OsString>>,
 }
 
@@ -44,19 +47,29 @@ impl NewFolder {
             .create(&folder.path)
             .with_context(cannot)?;
         refuse_unfinished(path)?;
-        let found = names(path).with_context(cannot)?;
-        if let Some(name) = found.iter().find(|name| has_data(path, name)) {
-            bail!(
-                "{} is not empty, it contains a node's file {}: choose a new directory",
-                path.display(),
-                name.display()
-            );
+        // Check before `claim` too, so that a mistyped path puts no marker in a node's directory.
+        list_unused(path)?;
+        folder.claim()?;
+        for above in folder.created.iter().filter_map(|created| created.parent()) {
+            match sync(above) {
+                // Like a node, this command needs no permission to list the parent.
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+                synced => synced.with_context(cannot)?,
+            }
         }
-        folder.create(UNFINISHED.as_ref()).with_context(cannot)?;
-        folder.found = Some(found);
-        let above = folder.created.iter().filter_map(|created| created.parent());
-        (above.chain([folder.path()]).try_for_each(sync)).with_context(cannot)?;
+        sync(folder.path()).with_context(cannot)?;
         Ok(folder)
+    }
+
+    /// Creates the marker, and only then lists the directory. The marker keeps nodes and other
+    /// commands out, so all data files that appear later belong to this command.
+    fn claim(&mut self) -> anyhow::Result<()> {
+        self.create(UNFINISHED.as_ref())
+            .with_context(|| format!("cannot write to {}", self.path.display()))?;
+        let found = list_unused(&self.path)
+            .inspect_err(|_| drop(fs::remove_file(self.path.join(UNFINISHED))))?;
+        self.found = Some(found);
+        Ok(())
     }
 
     /// The absolute path.
@@ -79,10 +92,12 @@ impl NewFolder {
     pub fn complete(mut self) -> anyhow::Result<()> {
         sync(&self.path)
             .and_then(|()| fs::remove_file(self.path.join(UNFINISHED)))
-            .and_then(|()| sync(&self.path))
             .with_context(|| format!("cannot write to {}", self.path.display()))?;
+        // A node may start from now on, so not even a failure may delete the files.
         (self.found, self.created) = (None, Vec::new());
-        Ok(())
+        let path = self.path.display();
+        sync(&self.path)
+            .with_context(|| format!("{path} was filled, but may not be durable: check the disk"))
     }
 }
 
@@ -104,11 +119,26 @@ impl Drop for NewFolder {
     }
 }
 
+/// Lists a directory's entries. Fails if the directory has a node's data, or a node is using it.
+fn list_unused(folder: &Path) -> anyhow::Result<Vec<OsString>> {
+    // A starting node takes the lock, looks for the marker, and only then writes its first data.
+    let is_locked = File::open(folder.join(LOCK))
+        .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)));
+    let path = folder.display();
+    let found = names(folder).with_context(|| format!("cannot write to {path}"))?;
+    if let Some(name) = found.iter().find(|name| has_data(folder, name)) {
+        let name = name.display();
+        bail!("{path} is not empty, it contains a node's file {name}: choose a new directory");
+    }
+    ensure!(!is_locked, "{path} is in use: choose a new directory");
+    Ok(found)
+}
+
 /// Returns instructions for starting a new cluster from the completed data directory.
 pub fn next_steps(id: NodeId, folder: &Path) -> String {
     format!(
-        "Start {id} with `--data {}` and only itself in `--peers`. Then start each other node with \
-         `--join`, a new ID and an empty data directory, and add it as a member.",
+        "Start {id} with `--data {}`, `--require-data` and only itself in `--peers`. Then start \
+         each other node with `--join`, a new ID and a new data directory, and add it as a member.",
         shell::path(folder)
     )
 }
@@ -144,7 +174,7 @@ pub fn is_of_storage(name: &OsStr) -> bool {
         Some("log" | "snapshot" | "identity") => {
             ["biglock", "new", "next", "old"].contains(&ending)
         }
-        _ => ["lock", "biglock.writes", "biglock.redb"].contains(&&*name),
+        _ => [LOCK, "biglock.writes", "biglock.redb"].contains(&&*name),
     }
 }
 
@@ -178,4 +208,42 @@ fn term(text: &str) -> Result<Term, String> {
     let term = text.parse().map(Term);
     let term = term.map_err(|_| "a term is expected: write for example 5000")?;
     biglock::check_next_term(term).map(|()| term)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Resumes a command that found the directory unused, and stalled before creating its marker.
+    fn assert_late_claim_changes_nothing(path: &Path, words: &str) {
+        let list = || std::collections::BTreeSet::from_iter(names(path).unwrap());
+        let before = list();
+        let mut late = NewFolder {
+            path: path.into(),
+            created: vec![path.into()],
+            found: None,
+        };
+        let why = late.claim().unwrap_err().to_string();
+        assert!(why.contains(words), "{why}");
+        drop(late);
+        assert_eq!(list(), before);
+    }
+
+    #[test]
+    fn a_stalled_command_keeps_the_files_of_another_command() {
+        let folder = tempfile::tempdir().unwrap();
+        let other = NewFolder::begin(folder.path()).unwrap();
+        biglock::DiskStorage::open_unfinished(other.path(), NodeId(1)).unwrap();
+        assert_late_claim_changes_nothing(folder.path(), "cannot write");
+        other.complete().unwrap();
+        assert_late_claim_changes_nothing(folder.path(), "is not empty");
+    }
+
+    #[test]
+    fn a_stalled_command_gives_way_to_a_node_that_has_no_data_yet() {
+        let folder = tempfile::tempdir().unwrap();
+        let lock = File::create(folder.path().join(LOCK)).unwrap();
+        lock.try_lock().unwrap();
+        assert_late_claim_changes_nothing(folder.path(), "is in use");
+    }
 }

@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
-use biglock::backup::only_member;
+use biglock::backup::{cluster_of, only_member};
 use biglock::disk_parts::{self, Salvaged};
 use biglock::node::recovered_notes;
+use biglock::raft::ClusterId;
 use biglock::{Batch, DiskStorage, Members, NodeId, Outside, SnapshotStore, Storage, StorageError};
 
 use crate::new_folder::{self, NewFolder, NewTerms};
@@ -18,16 +19,23 @@ use crate::{errors, value_parsers};
 use folder_copy::Source;
 
 /// Create a new single-node cluster from a stopped node's data directory, after a majority of the
-/// nodes is permanently lost.
+/// nodes is permanently lost or damaged.
 ///
 /// This disaster recovery copies the data to a new directory, verifies the copy, and makes the node
-/// its only member. The old directory is not modified. Start the node with the new directory, then
-/// add new nodes with --join, empty data directories and IDs that the old cluster never used.
+/// its only member. The old directory is not modified. Keep it until the new cluster serves your
+/// data. Start the node with the new directory and --require-data, then add new nodes with --join,
+/// new data directories and IDs that the old cluster never used.
 ///
 /// All log entries are kept, because any of them may have been acknowledged to a client. Writes
-/// that only the lost nodes had will be missing. If several data directories survived, recover each
-/// into a separate directory. Start only the one whose last entry has the highest term or, for
-/// equal terms, the highest index. Never start the old cluster's other nodes again.
+/// that only the lost nodes had will be missing. Stop all nodes, and recover each surviving data
+/// directory into a separate new one. Among those that print the same `old cluster`, start only the
+/// one whose last entry has the highest term or, for equal terms, the highest index. Never start
+/// the old cluster's other nodes again. If no directory can be recovered, use `biglock restore`.
+///
+/// Never compare the terms of different clusters: members that restarted without their data may
+/// have formed a second, empty cluster with higher terms. If `old cluster` differs or is unknown,
+/// first find out which directories have your data. Start each recovered directory alone, at an
+/// address that no client uses, and read it with `biglock list`.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The ID of the node that used the data directory
@@ -49,6 +57,7 @@ pub struct Args {
 
 /// What recovery found in the old data directory, for the report to the user.
 struct Found {
+    cluster: Option<ClusterId>,
     members: Members,
     last: biglock::Position,
     /// The last log index that the snapshot covers. Entries up to it are known to be committed.
@@ -56,6 +65,8 @@ struct Found {
     /// Describes the torn write that was discarded from the end of the log, if there was one.
     dropped: Option<String>,
     salvaged: Option<Salvaged>,
+    /// The files with sectors that could not be read.
+    unreadable: Vec<PathBuf>,
 }
 
 /// Runs `biglock recover`.
@@ -63,8 +74,8 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let id = NodeId(args.id);
     let mut source = Source::open(&args.data)?;
     let copy = NewFolder::begin(&args.into)?;
-    source.copy(&copy, args.salvage)?;
-    let found = make_single(copy.path(), id, args)
+    let unreadable = source.copy(&copy, args.salvage)?;
+    let found = make_single(copy.path(), id, args, unreadable)
         .map_err(|why| explain(why, copy.path(), args))
         .with_context(|| format!("cannot recover {}", args.data.display()))?;
     copy.complete()?;
@@ -73,11 +84,13 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 fn print_result(found: Found, id: NodeId, into: &Path) -> anyhow::Result<()> {
     let Found {
+        cluster,
         members,
         last,
         snapshot,
         dropped,
         salvaged,
+        unreadable,
     } = found;
     let mut out = io::stdout().lock();
     writeln!(
@@ -86,6 +99,13 @@ fn print_result(found: Found, id: NodeId, into: &Path) -> anyhow::Result<()> {
         last.index, last.term
     )?;
     writeln!(out, "members         {members} before, only {} now", id.0)?;
+    match cluster {
+        Some(ClusterId(cluster)) => writeln!(out, "old cluster     {cluster:016x}")?,
+        None => writeln!(out, "old cluster     unknown")?,
+    }
+    for file in unreadable {
+        writeln!(out, "unreadable      a part of {}", file.display())?;
+    }
     if let Some(dropped) = dropped {
         writeln!(out, "dropped         {dropped}")?;
     }
@@ -109,7 +129,10 @@ fn print_result(found: Found, id: NodeId, into: &Path) -> anyhow::Result<()> {
     }
     writeln!(
         out,
-        "\n{} Never start another node of the old cluster.",
+        "\nIf other data directories survived, recover them too, and use only the newest one of \
+         the cluster that has your data; `biglock recover --help` says how to choose. Keep the old \
+         directories. Continue only if this directory is the one to use.\n\n\
+         {} Never start another node of the old cluster.",
         new_folder::next_steps(id, into)
     )?;
     Ok(())
@@ -142,21 +165,28 @@ fn explain(error: anyhow::Error, copy: &Path, args: &Args) -> anyhow::Error {
         return error;
     }
     let text = text.replacen(&*copy.to_string_lossy(), &args.data.to_string_lossy(), 1);
-    let Some((file, rest)) = text.split_once(": it is damaged: ") else {
+    let losses = [": it is damaged: ", " is missing, but "];
+    let Some(at) = losses.iter().find_map(|loss| text.find(loss)) else {
         return anyhow!(text);
     };
+    let (file, rest) = text.split_at(at);
     let what = rest.split_once(" (").map_or(rest, |(what, _)| what);
     let salvage = if args.salvage {
         ""
     } else {
         "; or add --salvage to keep what precedes the damage"
     };
-    anyhow!("{file}: it is damaged: {what} (use another data directory or a backup{salvage})")
+    anyhow!("{file}{what} (use another data directory or a backup{salvage})")
 }
 
 /// Verifies the copied data directory, and appends a membership entry that makes node `id` the only
 /// member.
-fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> {
+fn make_single(
+    folder: &Path,
+    id: NodeId,
+    args: &Args,
+    unreadable: Vec<PathBuf>,
+) -> anyhow::Result<Found> {
     let outside = Outside::claim("main");
     let salvaged = if args.salvage {
         disk_parts::salvage(folder, id)?
@@ -177,14 +207,18 @@ fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> 
     let members = members.unwrap_or_default();
     ensure!(
         last.index > 0,
-        "it contains no entry: start a new cluster instead"
+        "it contains no entry: try the other nodes' data directories, or a backup"
     );
     // Without its registered identity, even the only member may be unable to start or to campaign.
     let original = disk_parts::registered_folder(&args.data, id);
+    // An unreadable sector can prevent a start even if it holds no data.
+    let is_damaged = salvaged.is_some() || !unreadable.is_empty() || original.is_none();
     ensure!(
-        !members.ids().eq([id]) || salvaged.is_some() || original.is_none(),
+        !members.ids().eq([id]) || is_damaged,
         "{id} is the only member already: start it with this data directory"
     );
+    let old_identity = disk_parts::read_identity(&args.data, id);
+    let cluster = cluster_of(old_identity, &stored, store.as_deref());
     let snapshot = stored.snapshot.as_ref().map_or(0, |held| held.last.index);
     // If this command is killed, an identity next to a log that ends with a node's record would
     // tell `DiskStorage::open` that a node has run here. So first repeat the initial members, which
@@ -208,11 +242,13 @@ fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> 
     let batch = only_member(&stored, id, copy, args.terms.above());
     storage.write(&outside, batch)?;
     Ok(Found {
+        cluster,
         members,
         last,
         snapshot,
         dropped: storage.dropped().map(without_file),
         salvaged,
+        unreadable,
     })
 }
 
@@ -232,4 +268,33 @@ fn save_notes(store: &dyn SnapshotStore, folder: &Path, notes: &[u8]) -> Result<
 fn without_file(sentence: &str) -> String {
     let rest = sentence.split_once(".biglock: ").map(|(_, rest)| rest);
     rest.unwrap_or(sentence).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use biglock::{Stored, Term};
+    use clap::{Args as _, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn the_only_member_is_recovered_if_an_unused_sector_was_unreadable() {
+        let (folder, id) = (tempfile::tempdir().unwrap(), NodeId(1));
+        {
+            let outside = Outside::claim("test");
+            let mut storage = DiskStorage::open(&folder, id).unwrap();
+            let own = storage.identity(&outside).unwrap().unwrap().folder;
+            let batch = only_member(&Stored::default(), id, own, Term(0));
+            storage.write(&outside, batch).unwrap();
+        }
+        let data = format!("--data={}", folder.path().display());
+        let words = ["recover", "--id=1", "--salvage", "--into=unused", &data];
+        let matches = Args::augment_args(clap::Command::new("recover")).get_matches_from(words);
+        let args = Args::from_arg_matches(&matches).unwrap();
+        // The directory stands in for its own intact copy.
+        let recover = |unreadable| make_single(folder.path(), id, &args, unreadable).map(drop);
+        let why = recover(Vec::new()).unwrap_err().to_string();
+        assert!(why.contains("the only member already"), "{why}");
+        recover(vec!["biglock.writes".into()]).unwrap();
+    }
 }

@@ -6,12 +6,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 
-use crate::new_folder::{self, NewFolder};
+use crate::new_folder::{self, LOCK, NewFolder};
 
 /// The file with a data directory's random ID. It is not copied, so that the copy gets a new ID.
 const IDENTITY: &str = "identity.biglock";
-/// The name of the lock file. A running node locks both this file and one of its data files.
-const LOCK: &str = "lock";
 
 /// The block size for salvaging, in bytes. A read error loses one whole block of this size.
 const SECTOR: u64 = 4096;
@@ -74,35 +72,39 @@ impl Source {
     }
 
     /// Copies and fsyncs the files. With `salvage`, unreadable sectors are copied as zeros, which
-    /// the storage later treats as damaged data.
-    pub fn copy(&mut self, to: &NewFolder, salvage: bool) -> anyhow::Result<()> {
+    /// the storage later treats as damaged data. Returns the names of the files with such sectors.
+    pub fn copy(&mut self, to: &NewFolder, salvage: bool) -> anyhow::Result<Vec<PathBuf>> {
+        let mut unreadable = Vec::new();
         for (name, Locked(file)) in &mut self.files {
             let copied = to.create(name).and_then(|mut new| {
-                if salvage {
-                    copy_readable(file, &mut new)?;
-                } else {
+                if !salvage {
                     io::copy(file, &mut new)?;
+                } else if !copy_readable(file, &mut new)? {
+                    unreadable.push(name.clone());
                 }
                 new.sync_all()
             });
             let (from, to) = (self.folder.join(&name), to.path().display());
             copied.with_context(|| format!("cannot copy {} to {to}", from.display()))?;
         }
-        Ok(())
+        Ok(unreadable)
     }
 }
 
-fn copy_readable(from: &mut (impl Read + Seek), to: &mut impl Write) -> io::Result<()> {
+/// Returns whether all sectors could be read.
+fn copy_readable(from: &mut (impl Read + Seek), to: &mut impl Write) -> io::Result<bool> {
+    let mut is_complete = true;
     let length = from.seek(SeekFrom::End(0))?;
     for offset in (0..length).step_by(SECTOR as usize) {
         let sector = &mut [0; SECTOR as usize][..SECTOR.min(length - offset) as usize];
         from.seek(SeekFrom::Start(offset))?;
         if from.read_exact(sector).is_err() {
             sector.fill(0);
+            is_complete = false;
         }
         to.write_all(sector)?;
     }
-    Ok(())
+    Ok(is_complete)
 }
 
 #[cfg(test)]
@@ -130,7 +132,7 @@ mod tests {
     #[test]
     fn a_bad_sector_is_copied_as_zeros() {
         let (mut file, mut copy) = (BadSector(io::Cursor::new(vec![7; 9000])), Vec::new());
-        copy_readable(&mut file, &mut copy).unwrap();
+        assert!(!copy_readable(&mut file, &mut copy).unwrap());
         assert!(copy == [vec![7; 4096], vec![0; 4096], vec![7; 808]].concat());
     }
 }

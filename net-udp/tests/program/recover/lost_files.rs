@@ -1,0 +1,95 @@
+//! Missing volumes, and files that are lost while the nodes run.
+
+use std::fs;
+use std::path::Path;
+
+use crate::cluster::{Cluster, PATIENT, Silent};
+use crate::process::{Program, run};
+
+#[test]
+fn require_data_refuses_an_empty_start_and_creates_nothing() {
+    let (cluster, others) = (Cluster::reserve(1), Silent::nodes(&[2]));
+    let (data, file) = (cluster.data(1), cluster.folder.path().join("node.toml"));
+    fs::write(&file, "require-data = true").expect("a file");
+    let config = format!("--config={}", file.display());
+    let path = data.display().to_string();
+    let joiner = || {
+        let mut command = cluster.command(1, &others.peers);
+        command.arg("--join");
+        command
+    };
+    let refuses = || {
+        for flag in ["--require-data", &config] {
+            let ended = Program::start(joiner().arg(flag)).ended();
+            ended.failed_with(&[&path, "has no log", "mounted"]);
+        }
+    };
+    refuses();
+    assert!(!data.exists());
+    fs::create_dir_all(data.join("lost+found")).expect("a folder");
+    refuses();
+    assert_eq!(fs::read_dir(&data).expect("a folder").count(), 1);
+
+    // A joining node has data after its first start, even if it was never added.
+    Program::start_node(&mut joiner()).error_line(&["was empty", &path, "--require-data"]);
+    Program::start_node(joiner().arg("--require-data"));
+
+    let in_memory = |flag| run(&["node", "--id=1", "--listen=127.0.0.1:0", "--memory", flag]);
+    in_memory("--require-data").misused(&["--require-data", "--memory"]);
+    in_memory(&config).failed_with(&["`require-data` and `memory` exclude each other"]);
+}
+
+/// Harms the latest file with this prefix on all members, follows the warning, and kills them all.
+fn assert_the_advice_saves_the_data(prefix: &str, harm: fn(&Path)) {
+    let mut cluster = Cluster::start(3);
+    let write_and_snapshot = |key| {
+        cluster.run(&["put", key, ""]).succeeded();
+        // After a read, the node has applied the write, so one snapshot is enough.
+        for (id, address) in (1..=3).zip(&cluster.addresses) {
+            let server = format!("--servers={id}={address}");
+            run(&["get", key, &server, "--timeout-ms=30000"]).succeeded();
+        }
+        cluster.run(&["snapshot"]).succeeded();
+    };
+    write_and_snapshot("a");
+    cluster.run(&["put", "b", ""]).succeeded();
+    for id in 1..=3 {
+        let entries = fs::read_dir(cluster.data(id)).expect("a folder");
+        let names = entries.map(|entry| entry.expect("an entry").file_name());
+        let name = names
+            .filter(|name| name.to_string_lossy().starts_with(prefix))
+            .max();
+        harm(&cluster.data(id).join(name.expect("a file")));
+    }
+    cluster.run(&["put", "c", ""]).succeeded();
+    for node in &cluster.nodes {
+        node.error_line(&[prefix, "Do not stop or restart", "biglock snapshot"]);
+    }
+    write_and_snapshot("d");
+    for node in &cluster.nodes {
+        node.error_line(&["a restart loses no data"]);
+    }
+    cluster.nodes.clear();
+    let flags = [&PATIENT[..], &["--require-data"]].concat();
+    cluster.nodes = (1..=3).map(|id| cluster.node(id, 3, &flags)).collect();
+    cluster.expect(&["list"], "a\nb\nc\nd\n");
+}
+
+#[test]
+fn the_data_survives_replaced_logs_on_all_members() {
+    assert_the_advice_saves_the_data("log-", |path| {
+        let copy = path.with_extension("copy");
+        fs::copy(path, &copy).expect("a copy");
+        fs::rename(copy, path).expect("a file");
+    });
+}
+
+#[test]
+fn the_data_survives_emptied_logs_on_all_members() {
+    assert_the_advice_saves_the_data("log-", |path| fs::write(path, "").expect("a file"));
+}
+
+#[test]
+fn the_data_survives_deleted_snapshots_on_all_members() {
+    assert_the_advice_saves_the_data("snapshot-", |path| fs::remove_file(path).expect("a file"));
+}
