@@ -63,6 +63,9 @@ pub struct Controls {
     /// If set, each file operation first locks a loom mutex for each resource that it accesses.
     /// This makes loom try every order of conflicting operations.
     pub mutexes: Option<BTreeMap<Object<String>, Arc<checker::Mutex<()>>>>,
+    /// If set, only the file names with this prefix have a mutex. Any other file operation counts
+    /// as part of its thread's previous step.
+    pub racing_names: Option<&'static str>,
     /// Runs during the next fsync of the file with this name.
     pub during_sync: Option<(&'static str, Event)>,
     /// The files to which a backup has hard links.
@@ -109,6 +112,11 @@ impl ModelFolder {
 
     fn mutex(&self, object: &Object<&str>) -> Option<Arc<checker::Mutex<()>>> {
         let mut controls = self.controls();
+        if let Some(prefix) = controls.racing_names
+            && !matches!(object, Object::Name(name) if name.starts_with(prefix))
+        {
+            return None;
+        }
         let mutexes = controls.mutexes.as_mut()?;
         let key = match *object {
             Object::Snapshots => Object::Snapshots,

@@ -313,6 +313,9 @@ pub fn presence(world: &World) {
     let driver = used(world, Layout::Prepared);
     let cases: [&[Step]; 2] = [&[Append(1, 900), Put(20), Jobs], &[Close]];
     let steps = world.choose(cases);
+    // Interleaving every read of the check takes over 50,000 executions. So race on one kind of
+    // file at a time, and treat opening and reading a file as one step.
+    driver.folder.controls().racing_names = Some(world.choose(["log-", "snapshot-"]));
     let monitor = driver.opened().storage.monitor();
     let (store, there) = (driver.opened().store.clone(), world.clone());
     world.thread("transfer", move |_| {
