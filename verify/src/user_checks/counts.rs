@@ -45,12 +45,16 @@ impl Counts {
         others.chain([(RELEASE, &self.own)]).map(section).collect()
     }
 
-    /// Stores the counts of the passing rows under the current release. If `all_ran`, all other
-    /// counts are deleted. Otherwise they stay under the release that stored them.
+    /// Stores the counts of the passing rows under the current release. If `all_ran`, deletes the
+    /// counts of checks that no longer exist. The other counts, including that of a failed check,
+    /// stay under the release that stored them.
     pub(super) fn bless(&mut self, rows: &[ModelRow], all_ran: bool) {
-        self.own.bless(rows, |_| !all_ran);
+        let may_exist = |name: &str| !all_ran || rows.iter().any(|row| row.name == name);
+        self.own.bless(rows, may_exist);
         for counts in self.others.values_mut() {
-            counts.bless(&[], |name| !all_ran && self.own.count(name).is_none());
+            counts.bless(&[], |name| {
+                may_exist(name) && self.own.count(name).is_none()
+            });
         }
     }
 

@@ -165,12 +165,17 @@ mod trials {
     fn missed() -> Tried {
         let folder = tempfile::tempdir()?;
         let golden = folder.path().join("golden");
-        let (code, out, _) = ran("missed", &golden, &["--bless"]);
-        if code == Some(1) && out.contains("never reached: paid") {
-            Ok(())
-        } else {
-            Err(format!("{code:?}\n{out}").into())
+        // A failed check keeps its count, whichever release stored it.
+        for release in ["0.0.1", env!("CARGO_PKG_VERSION")] {
+            let kept = format!("# counted by biglock-verify {release}\nmissed 7\n");
+            fs::write(&golden, format!("{kept}gone 3\n"))?;
+            let (code, out, _) = ran("missed", &golden, &["--bless"]);
+            let counts = fs::read_to_string(&golden)?;
+            if code != Some(1) || !out.contains("never reached: paid") || counts != kept {
+                return Err(format!("{code:?}\n{out}\n{counts}").into());
+            }
         }
+        Ok(())
     }
 
     fn gone() -> Tried {
