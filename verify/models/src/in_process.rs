@@ -8,7 +8,7 @@ use std::time::Duration;
 use biglock_verify_report::diagram;
 use biglock_verify_report::report::places::Places;
 use biglock_verify_report::workers::process::{
-    send_advice, send_places, stall_limit, stall_message,
+    NO_PROGRESS, send_advice, send_places, stall_limit, stall_message,
 };
 use biglock_verify_report::workers::{WorkerMessage, output, send};
 
@@ -83,12 +83,13 @@ fn watchdog(model: &'static Model) -> Sender<()> {
                     advised = advice;
                 }
             } else if silent >= limit || silent >= FURTHER_STALL && is_further_search() {
-                broke(
-                    executions,
-                    model.goal_counts(&goals),
-                    events,
-                    stall_message(limit),
-                );
+                let message = if silent >= limit {
+                    stall_message(limit)
+                } else {
+                    let seconds = FURTHER_STALL.as_secs();
+                    format!("{NO_PROGRESS} for {seconds} s, the limit of an optional search")
+                };
+                broke(executions, model.goal_counts(&goals), events, message);
             }
         }
     };

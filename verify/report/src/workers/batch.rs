@@ -225,9 +225,14 @@ mod tests {
         let check = check("a", 1, BLOCKS);
         let ended = check
             .run
-            .watch(|_| (), &AtomicBool::new(false), Duration::ZERO);
+            .watch(|_| (), &AtomicBool::new(false), Duration::from_secs(1));
         let row = row_of(check.row, Ok(ended.unwrap().unwrap().0));
-        assert!(row.failure.unwrap().message.contains(NO_PROGRESS));
+        // The message names the configured limit, without the child's grace period.
+        let message = row.failure.unwrap().message;
+        assert!(
+            message.contains(&format!("{NO_PROGRESS} for 1 s")),
+            "{message}"
+        );
     }
 
     #[test]

@@ -248,10 +248,10 @@ impl Run {
         let start = Instant::now();
         let mut child = self.command().spawn()?;
         let (stdout, stderr) = (lines(child.stdout.take())?, lines(child.stderr.take())?);
-        let limit = limit.saturating_add(limit.min(GRACE));
+        let kill_after = limit.saturating_add(limit.min(GRACE));
         let (mut message, mut places, mut silent) = (None, Places::default(), Duration::ZERO);
         let [mut printed, mut errors] = [(); 2].map(|()| LastExecution::new(self.echoes));
-        while message.is_none() && silent <= limit && !stop.load(Ordering::Relaxed) {
+        while message.is_none() && silent <= kill_after && !stop.load(Ordering::Relaxed) {
             stderr.try_iter().for_each(|line| errors.add(&line));
             match stdout.recv_timeout(TICK) {
                 Ok(line) => match serde_json::from_str(&line) {
@@ -287,7 +287,7 @@ impl Run {
         } else if message.is_none() {
             places.output = printed.text;
         }
-        if silent > limit {
+        if silent > kill_after {
             stderr += &stall_message(limit);
         } else if message.is_none() {
             stderr += &status.to_string();
