@@ -75,8 +75,9 @@ impl fmt::Display for Narrow {
 /// All links between the hosts.
 #[derive(Debug, Default)]
 pub struct Links {
-    /// The condition of the links that are not cut.
-    pub link_faults: LinkFaults,
+    /// For each fault, what it does to the links that are not cut. While several faults overlap,
+    /// the one with the highest number applies.
+    weather: BTreeMap<usize, LinkFaults>,
     /// The links that are cut, as one-way (sender, receiver) pairs, keyed by the number of the
     /// fault that cut them.
     cut: BTreeMap<usize, BTreeSet<(HostId, HostId)>>,
@@ -93,6 +94,11 @@ impl Links {
             .iter()
             .flat_map(|from| to.iter().map(|to| (*from, *to)));
         self.cut.entry(fault).or_default().extend(pairs);
+    }
+
+    /// Makes all links drop, duplicate and delay datagrams, until `fault` ends.
+    pub fn disturb(&mut self, fault: usize, link_faults: LinkFaults) {
+        self.weather.insert(fault, link_faults);
     }
 
     /// Slows down the links of a host, until `fault` ends.
@@ -118,9 +124,10 @@ impl Links {
         Some(*free + Duration::from_millis(narrow.delay_ms.into()))
     }
 
-    /// Repairs the links that a fault has cut or slowed down.
+    /// Repairs the links that a fault has cut, disturbed or slowed down.
     pub fn repair(&mut self, fault: usize) {
         self.cut.remove(&fault);
+        self.weather.remove(&fault);
         self.narrow.remove(&fault);
     }
 
@@ -134,7 +141,8 @@ impl Links {
         if self.cut.values().any(|cut| cut.contains(&(from, to))) {
             return Vec::new();
         }
-        self.link_faults.copies(rng).collect()
+        let latest = self.weather.values().next_back().copied();
+        latest.unwrap_or_default().copies(rng).collect()
     }
 }
 
@@ -175,16 +183,31 @@ mod tests {
     }
 
     #[test]
+    fn overlapping_weather_lasts_until_both_faults_have_ended() {
+        let total_loss = LinkFaults {
+            lost: 100,
+            ..LinkFaults::default()
+        };
+        for [first, second] in [[1, 2], [2, 1]] {
+            let (mut links, mut rng) = (Links::default(), Rng::with_seed(1));
+            links.disturb(1, total_loss);
+            links.disturb(2, total_loss);
+            links.repair(first);
+            assert!(links.copies(A, B, &mut rng).is_empty());
+            links.repair(second);
+            assert_eq!(links.copies(A, B, &mut rng), [Duration::ZERO]);
+        }
+    }
+
+    #[test]
     fn datagrams_are_lost_repeated_and_delayed() {
         let link_faults = LinkFaults {
             lost: 20,
             repeated: 10,
             delay_ms: 50,
         };
-        let links = Links {
-            link_faults,
-            ..Links::default()
-        };
+        let mut links = Links::default();
+        links.disturb(1, link_faults);
         let mut rng = Rng::with_seed(1);
         let sent: Vec<_> = (0..1000).map(|_| links.copies(A, B, &mut rng)).collect();
         let of_length = |length| sent.iter().filter(|copies| copies.len() == length).count();

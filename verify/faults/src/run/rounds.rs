@@ -26,7 +26,7 @@ use super::cluster::{CLUSTER, Cluster, leader, servers};
 use super::damage::UNTIL_FORGOTTEN;
 use super::disk::{Disks, Stall};
 use super::host::HostId;
-use super::links::{LinkFaults, Links};
+use super::links::Links;
 use super::members::Replacement;
 use super::plan::{self, Fault, Kind, Victim};
 
@@ -320,7 +320,7 @@ impl Run {
             }
             Kind::Weather => {
                 let link_faults = plan::link_faults(fault.seed);
-                self.links().link_faults = link_faults;
+                self.links().disturb(number, link_faults);
                 details = link_faults.to_string();
                 concerned = Vec::new();
             }
@@ -386,9 +386,6 @@ impl Run {
             return Ok(());
         };
         self.links().repair(number);
-        if fault.kind == Kind::Weather {
-            self.links().link_faults = LinkFaults::default();
-        }
         for id in nodes {
             match fault.kind {
                 Kind::Kill | Kind::KillAll | Kind::Power => self.cluster.start(id)?,
