@@ -75,7 +75,7 @@ pub enum Report {
     Status(Box<Status>),
     /// The node begins to take a snapshot.
     Snapshot,
-    /// The time from proposing a batch of commands until its last command completed, in
+    /// The time from when a batch of commands was due until its last command completed, in
     /// nanoseconds.
     Commit(u64),
     /// The longest scheduling pause in this process so far, in nanoseconds.
@@ -89,9 +89,7 @@ pub const POLL: Duration = Duration::from_millis(10);
 const PACE: Duration = Duration::from_millis(4);
 /// The maximum number of commands in a batch.
 const MAX_BATCH: u64 = 512;
-/// The maximum number of commands in flight: about one second of writes at the steady rate. It is
-/// this high so that the writer keeps proposing while commits stall. Otherwise a stall would be
-/// underrepresented in the latency samples.
+/// The maximum number of commands in flight: about one second of writes at the steady rate.
 const MAX_IN_FLIGHT: u64 = 16 * 1024;
 
 impl Member {
@@ -168,21 +166,28 @@ fn put(key: u64) -> Bytes {
 }
 
 /// Proposes writes at `rate` bytes per second whenever this node is the leader.
+///
+/// A long stall keeps the writer from proposing, which would leave the stall with too few samples
+/// (coordinated omission). So each batch that could not be proposed also yields a sample, which
+/// ends when the next batch completes.
 fn write(node: &Node, rate: &AtomicU64, keys: u64) {
-    let (sent, waiting) = channel::<(Moment, u64, Proposal)>();
+    let (sent, waiting) = channel::<(Vec<Moment>, u64, Proposal)>();
     let replied = Arc::new(AtomicU64::new(0));
     let replies = replied.clone();
     spawn("replies", move || {
-        for (begin, count, last) in waiting {
+        for (due, count, last) in waiting {
             // An error means that the node has lost leadership. Report the time waited in that case
             // too.
             let _ = last.wait();
-            report(&Report::Commit(nanos(now().since(begin))));
+            let end = now();
+            for begin in due {
+                report(&Report::Commit(nanos(end.since(begin))));
+            }
             replies.fetch_add(count, Ordering::Relaxed);
         }
     });
 
-    let mut key = 0;
+    let (mut key, mut due) = (0, Vec::new());
     let (mut before, mut owed) = (now(), 0.0);
     loop {
         pause(PACE);
@@ -193,7 +198,11 @@ fn write(node: &Node, rate: &AtomicU64, keys: u64) {
         before = begin;
         if rate == 0 || keys == 0 || !node.is_leader() {
             owed = 0.0;
+            due.clear();
             continue;
+        }
+        if owed >= 1.0 {
+            due.push(begin);
         }
         if key - replied.load(Ordering::Relaxed) > MAX_IN_FLIGHT {
             continue;
@@ -207,7 +216,7 @@ fn write(node: &Node, rate: &AtomicU64, keys: u64) {
         key += count;
         owed -= count as f64;
         if let Some(last) = proposals.pop() {
-            let batch = (begin, count, last);
+            let batch = (std::mem::take(&mut due), count, last);
             sent.send(batch).expect("a thread that waits");
         }
     }
