@@ -114,3 +114,22 @@ fn compaction_and_a_full_disk_cause_no_warning() {
         }
     }
 }
+
+#[test]
+fn the_snapshot_that_a_wrapped_storage_loads_is_checked() {
+    let (disk, mut log) = (FakeDisk::default(), crate::MemoryStorage::new());
+    let taken = snapshot(1, 5, 10);
+    let name = format::name(taken.last, format::COMPLETE);
+    log.write(&outside(), vote(1).with_snapshot(taken)).unwrap();
+    let (folder, sizes) = (Arc::new(disk.clone()), Sizes::default());
+    let mut files = crate::WithSnapshotFiles::open_in(log, folder, sizes, Clock::manual()).unwrap();
+    let (store, monitor) = (files.snapshot_store().unwrap(), files.monitor());
+    files.load(&outside()).unwrap();
+    let warns = || {
+        store.check_files().unwrap();
+        monitor.enter(&mut outside(), "test", |state| state.has_lost_files())
+    };
+    assert!(!warns());
+    disk.remove(&name).unwrap();
+    assert!(warns());
+}
