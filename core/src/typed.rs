@@ -95,8 +95,8 @@
 //!   values fail to decode.
 //!
 //! Rolling your program back to an older version can stop a node in the two cases below. To
-//! recover, delete `commands.biglock` from the data directory. The node then skips the newer
-//! version's commands.
+//! recover, keep a copy of the data directory, and delete `commands.biglock` from the original. The
+//! node then skips the newer version's commands, so their effects are lost.
 //!
 //! - The newer version changed a type without triggering the check, and has applied new commands.
 //! - The newer version added a variant with fields, the older version decodes it as

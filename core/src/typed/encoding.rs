@@ -153,7 +153,8 @@ fn skip<C: Command>(at: Applied, command: &[u8], error: Malformed) -> Bytes {
         "skipped a command that is not a valid `{type_name}`: {error}. If this version of the \
          program has changed that type, start the previous version before a snapshot makes the \
          loss permanent. Otherwise the sender uses another type; if other nodes run a later \
-         version that applied it, replace this node, using a new ID and an empty data directory"
+         version that applied it and they serve your data, replace this node, using a new ID and a \
+         new data directory, and keep the old one"
     );
     if let Some(node) = Run::current() {
         let cause = node.command_is_noted.then(|| misfit::<C>(command));

@@ -110,8 +110,9 @@ impl Node {
                 target: "biglock::node",
                 node = config.id.0,
                 "the configuration names the members {configured}, but the stored members, \
-                 {known}, take precedence: correct the configuration, unless the membership \
-                 changed while this node was down"
+                 {known}, take precedence, because editing the list adds no member. Unless the \
+                 membership changed while this node was down, compare the members of all nodes: \
+                 their initial lists must be equal"
             );
         }
         let mut random = fastrand::Rng::with_seed(config.seed.map_or_else(system_random, Ok)?);

@@ -89,7 +89,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         trace.as_ref().map(TraceWriter::observer),
     );
     let node = Arc::new(node.map_err(|why| match why {
-        StartError::OtherMembers(_) => anyhow!("{why} (`peers` lists them; {id} always counts)"),
+        StartError::OtherMembers(_) => {
+            anyhow!("{why} (`peers` lists the members; {id} always counts)")
+        }
         why => why.into(),
     })?);
     let listen = transport.local_addr();

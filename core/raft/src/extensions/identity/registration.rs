@@ -59,19 +59,6 @@ struct WatchedRequest {
 }
 
 impl Raft {
-    /// The committed registry, if it describes the current members. `None` while a later registry
-    /// may be in the log or in a snapshot that is not restored yet, and while the stored copy may
-    /// be ahead of the log.
-    #[doc(hidden)]
-    #[cfg_attr(not(debug_assertions), inline)]
-    pub fn settled_registry(&self) -> Option<&crate::RegistryAt> {
-        let identities = &self.ext.identities;
-        let committed @ (since, _) = identities.committed.as_ref()?;
-        let payload = || self.log.get(*since).map(|entry| &entry.payload);
-        let is_in_log = *since <= self.commit || matches!(payload(), Some(Payload::Registry(_)));
-        (is_in_log && identities.logged.is_empty() && self.knows_registry()).then_some(committed)
-    }
-
     /// Whether this leader should add the data directory of the member `id` to the registry.
     ///
     /// Always false until the leader has restored its snapshot, which may hold a newer registry. If
