@@ -96,7 +96,7 @@ fn a_data_folder_keeps_the_initial_members() {
     node.ended().succeeded();
     durable(folder.path()).ended().failed_with(&[
         "members 1, 2, 3",
-        "`peers` lists them; node 1 always counts",
+        "`peers` lists the members; node 1 always counts",
     ]);
 }
 
