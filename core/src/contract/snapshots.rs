@@ -217,9 +217,10 @@ fn read_with_pause(
             found.len()
         ));
     }
-    // A backup asks for the length.
-    let end = file.seek(SeekFrom::End(0))?;
-    if end != length as u64 {
+    // A backup asks for the length. An error only fails that backup, and a program may take none.
+    if let Ok(end) = file.seek(SeekFrom::End(0))
+        && end != length as u64
+    {
         return wrong(format!(
             "`SeekFrom::End(0)` returns {end} instead of {length}"
         ));

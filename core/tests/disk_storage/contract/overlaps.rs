@@ -19,6 +19,8 @@ enum Design {
     /// Correct: it runs one call at a time, keeps the first snapshot of a position, and uses one
     /// temporary name for each position.
     Unusual,
+    /// Correct for a program that takes no backups.
+    RefusesSeeksToTheEnd,
     OneTemporaryFile,
     SaveKeepsLeftovers,
     ReceiveKeepsLeftovers,
@@ -230,6 +232,7 @@ impl Seek for Handle {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         match (self.design, to) {
             (SeeksOnlyForward, SeekFrom::Start(to)) if to < self.offset => Ok(to),
+            (RefusesSeeksToTheEnd, SeekFrom::End(_)) => Err(io::ErrorKind::Unsupported.into()),
             (IgnoresSeeksToTheEnd, SeekFrom::End(_)) => Ok(0),
             _ => self.access(|file| file.seek(to)),
         }
@@ -249,6 +252,11 @@ fn check(design: Design) -> Result<(), Violation> {
 #[test]
 fn a_store_that_runs_one_call_at_a_time_passes() {
     check(Unusual).unwrap();
+}
+
+#[test]
+fn a_store_may_refuse_seeks_to_the_end() {
+    check(RefusesSeeksToTheEnd).unwrap();
 }
 
 #[test]
