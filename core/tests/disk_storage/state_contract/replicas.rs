@@ -16,6 +16,8 @@ use crate::folder;
 enum Design {
     /// Correct: the frozen view is the live state, but changes wait until that view is dropped.
     BlocksWhileFrozen,
+    /// Harmless: like a hash set, each instance encodes its replies in an order of its own.
+    UnorderedReplies,
     LiveView,
     StaleAfterRestore,
     StaleAfterRestart,
@@ -78,7 +80,13 @@ impl StateMachine for Counter {
     fn apply(&mut self, _: Applied, _: &[u8]) -> Bytes {
         self.set_count(self.count() + 1);
         self.cached += u64::from(self.design != StaleWithinBatch);
-        self.cached.to_string().into()
+        let mut reply = [self.cached, 0];
+        if self.design == UnorderedReplies {
+            // The directories of the instances are numbered.
+            let digit = self.folder.to_string_lossy().bytes().last().unwrap();
+            reply.rotate_left(usize::from(digit % 2));
+        }
+        codec::encode(&reply).into()
     }
 
     fn end_batch(&mut self, bookmark: &Bookmark) -> Result<(), BoxError> {
@@ -162,6 +170,25 @@ fn check(design: Design) -> Result<(), Violation> {
 #[test]
 fn a_frozen_state_may_block_commands() {
     check(BlocksWhileFrozen).unwrap();
+}
+
+#[test]
+fn replies_may_contain_a_hash_set() {
+    check(UnorderedReplies).unwrap();
+}
+
+#[test]
+fn the_commands_may_run_out() {
+    let check = |design, count| {
+        let open = |folder: &Path| Counter::open(design, folder);
+        let commands = vec!["count"; count];
+        let command = |number| commands[number as usize];
+        check_state_on_disk(folder(), open, command, |state| state.count())
+    };
+    check(BlocksWhileFrozen, 32).unwrap();
+    check(BlocksWhileFrozen, 256).unwrap();
+    let found = check(StaleAfterRestore, 32).unwrap_err();
+    assert!(found.rule.contains("after a restore"), "{found}");
 }
 
 #[test]
