@@ -58,8 +58,8 @@ const STALL: Body = Body::ReadIndex { read: 0 };
 /// It cannot restart a transport, so it does not test [reconnecting](Transport#dead-peers).
 ///
 /// `timeout` is how long a call may block, and how long a message is retransmitted. Only a check
-/// that fails waits that long, so choose several seconds. A call that blocks leaves a thread
-/// behind.
+/// that fails, or a `stop` that drains a dead peer's queue, waits that long, so choose several
+/// seconds. A call that blocks leaves a thread behind.
 ///
 /// ```
 /// use std::time::Duration;
@@ -84,6 +84,8 @@ pub fn check_transport<T: Transport + 'static>(
 enum Progress {
     /// The thread is about to make a call that tests this rule.
     Tests(&'static str),
+    /// Only the flooded transport's `stop` remains, and it may outlast the timeout.
+    Drains,
     Ended(Checked),
 }
 
@@ -112,11 +114,13 @@ fn supervise(transports: [Arc<dyn Transport>; 3], timeout: Duration) -> Checked 
         }
     };
     let _detached = spawn("check", run).map_err(failed(RUNS))?;
-    let (mut rule, mut result) = (RUNS, None);
+    let (mut rule, mut result, mut drains) = (RUNS, None, false);
     let observed = loop {
         match reports.recv_timeout(timeout.saturating_add(REPEAT)) {
             Ok(Progress::Tests(next)) => rule = next,
             Ok(Progress::Ended(ended)) => result = Some(ended),
+            Ok(Progress::Drains) => drains = true,
+            Err(RecvTimeoutError::Timeout) if drains => return result.unwrap_or(Ok(())),
             Err(RecvTimeoutError::Timeout) => break format!("a call blocks for {timeout:?}"),
             Err(RecvTimeoutError::Disconnected) => break "a call panicked".into(),
         }
@@ -248,8 +252,19 @@ impl Check {
         self.send_to_stopped_peer()?;
         // A thread of a node may still send while the node shuts down.
         self.exchange(DROPS, &[between(3, 1, Body::TimeoutNow)], &[])?;
+        // Node 2 must stop in time although it has a few messages for a dead peer. Node 1 has over
+        // a thousand, far more than a real node queues, and `stop` may try to connect for each.
+        for _ in 0..4 {
+            self.exchange(DROPS, &[between(2, 3, REPLY)], &[])?;
+        }
         self.stop_last()?;
+        self.judge_late_arrivals()?;
+        let _ = self.progress.send(Progress::Drains);
         self.stop_last()?;
+        self.judge_late_arrivals()
+    }
+
+    fn judge_late_arrivals(&self) -> Checked {
         let mut late = self.arrivals.try_iter();
         late.try_for_each(|arrival| self.judge(DROPS, arrival).map(drop))
     }

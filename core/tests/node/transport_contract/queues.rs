@@ -1,5 +1,6 @@
 //! `check_transport` on transports whose connections are bounded queues.
 
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -18,7 +19,10 @@ enum Design {
     DropsWhenFull,
     /// One thread delivers for all nodes, so a node that reads nothing blocks them all.
     SharedReceiver,
+    /// `stop` tries to send each queued message, which takes too long after a flood.
+    DrainsSlowly,
     // The wrong ones.
+    DrainsForever,
     WaitsWhenFull,
     OneWriterForAllPeers,
     OnlyMembers,
@@ -42,6 +46,12 @@ struct Queues {
     peers: [SyncSender<Message>; 3],
     writer: SyncSender<Message>,
     members: Mutex<Members>,
+    /// The number of stopped transports. Node 3 stops first.
+    stopped: Arc<AtomicUsize>,
+    /// The number of messages for node 3 since it stopped.
+    backlog: AtomicUsize,
+    /// Locked until the check returns.
+    checking: Arc<Mutex<()>>,
 }
 
 impl Transport for Queues {
@@ -52,6 +62,9 @@ impl Transport for Queues {
 
     fn send(&self, _: &Outside, messages: &[Message]) {
         for message in messages.iter().filter(|message| slot(message) < 3).cloned() {
+            if slot(&message) == 2 && self.stopped.load(SeqCst) > 0 {
+                self.backlog.fetch_add(1, SeqCst);
+            }
             match self.design {
                 OnlyMembers if !self.members.lock().unwrap().contains(message.to) => {}
                 OneDatagramPerSend if codec::encode(&messages).len() > 2 * PAYLOAD => return,
@@ -72,7 +85,13 @@ impl Transport for Queues {
     }
 
     fn stop(&self, _: &Outside) {
+        if let (DrainsSlowly, 100..) | (DrainsForever, 1..) =
+            (self.design, self.backlog.load(SeqCst))
+        {
+            drop(self.checking.lock());
+        }
         *self.inbox.lock().unwrap() = None;
+        self.stopped.fetch_add(1, SeqCst);
     }
 }
 
@@ -86,6 +105,8 @@ fn check(design: Design, timeout: Duration) -> Result<(), Violation> {
             }
         })
     });
+    let (stopped, checking): (Arc<AtomicUsize>, Arc<Mutex<()>>) = Default::default();
+    let _checking = checking.lock().unwrap();
     let transports = inboxes.map(|inbox| {
         let peers: [_; 3] = peers.clone();
         Queues {
@@ -94,6 +115,9 @@ fn check(design: Design, timeout: Duration) -> Result<(), Violation> {
             peers: peers.clone(),
             writer: queue(move |message| drop(peers[slot(&message)].send(message))),
             members: Mutex::default(),
+            stopped: stopped.clone(),
+            backlog: AtomicUsize::new(0),
+            checking: checking.clone(),
         }
     });
     check_transport(transports, timeout)
@@ -107,10 +131,18 @@ fn correct_transports_pass() {
 }
 
 #[test]
+fn stop_may_be_slow_after_a_flood() {
+    // This check uses up its timeout. On a busy machine, a short one may end another step early.
+    let checked = check(DrainsSlowly, Duration::from_secs(2));
+    checked.or_else(|_| check(DrainsSlowly, TIMEOUT)).unwrap();
+}
+
+#[test]
 fn each_wrong_transport_fails_for_its_reason() {
     let short = Duration::from_secs(2);
     thread::scope(|scope| {
         for (design, rule, observed) in [
+            (DrainsForever, "`stop` returns", "a call blocks"),
             (WaitsWhenFull, "a dead peer", "a call blocks"),
             (OneWriterForAllPeers, "a dead peer", "receives nothing"),
             (OnlyMembers, "a former member", "did not arrive"),
