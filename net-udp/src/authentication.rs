@@ -5,6 +5,9 @@
 //! To send, call [`Tickets::outgoing`] and then [`seal`]. To receive, call [`check`],
 //! [`Tickets::incoming`] and then [`open`](tickets::Admission::open). The steps are separate so
 //! that only the `Tickets` calls need the transport's lock, and hashing happens outside it.
+//!
+//! A node warns once about each sender with a wrong or missing key, and forgets the sender after
+//! ten minutes without such a datagram. It tracks all members and up to 256 other addresses.
 
 mod envelope;
 mod key_mistakes;

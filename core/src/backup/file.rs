@@ -1,5 +1,9 @@
 //! Writes a backup to a file. After an error, an incomplete file is deleted, but a complete one is
 //! always kept.
+//!
+//! A leftover `.partial` file is complete in two cases. If the final fsync or rename failed, the
+//! error names the file. On a file system without hard links, a crash just before the rename leaves
+//! it beside an empty file with the final name.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};

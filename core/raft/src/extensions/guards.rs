@@ -3,6 +3,20 @@
 //!
 //! The checks measure a member's lag in time as well as in entries. The age of the oldest entry
 //! that a member lacks shows how long a commit would have to wait for that member.
+//!
+//! A membership change requested right after an election waits until the new leader is ready.
+//!
+//! Before a removal or transfer, the leader appends a test entry. A node counts as working if it
+//! acknowledges that entry within an election timeout. Before a promotion, the learner need only
+//! have replied within the last three timeouts. Neither check detects hung disk reads, so such a
+//! node can become leader. It steps down if a follower needs data from its disk.
+//!
+//! A leader with `--memory`, or any storage whose `is_instant` returns true, appends no test entry.
+//! It can therefore miss another node's hung disk.
+//!
+//! A learner has caught up when it lacks at most 1,000 entries, not counting those in flight, and
+//! no missing entry is older than the maximum election timeout. Under a very high load, more
+//! entries than that can be waiting for the learner's fsync or for the leader's flow control.
 
 use std::collections::{BTreeMap, BTreeSet};
 

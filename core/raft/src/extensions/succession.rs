@@ -16,6 +16,9 @@
 //!   succeeds eventually, even if the disks or the network are slower than the settings assume.
 //!
 //! These rules only affect when nodes campaign, so they cannot affect safety.
+//!
+//! With the default timeouts, a leader's pause of over 70 ms raises the earliest election timeout
+//! from 150 to 240 ms for the next 30 s.
 
 use std::time::Duration;
 

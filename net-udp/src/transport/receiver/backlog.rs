@@ -6,6 +6,11 @@
 //! A request that fits into one datagram is dropped if it is too old or the queue is full, and its
 //! client retries. A fragmented request is never dropped for these reasons, because its client
 //! would have to upload all of it again.
+//!
+//! The backlog holds up to 16 MiB, and keeps a request for up to 4 seconds.
+//!
+//! If a fragmented request would take the backlog above 8 MiB, the node serves it immediately
+//! instead. Beyond that limit, large requests can therefore overtake small ones.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

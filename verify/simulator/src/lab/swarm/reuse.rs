@@ -1,8 +1,8 @@
 //! Reuses the ID of a removed member (the *predecessor*) for a node with an empty data directory
 //! (the *successor*).
 //!
-//! Biglock's guards cannot make this safe in every situation; see "Replace a node" in
-//! `docs/operations.md`. The simulator's safety checks are not relaxed for the unsafe situations.
+//! Biglock's guards cannot make this safe in every situation; see the header of `joining.rs` in
+//! `biglock-raft`. The simulator's safety checks are not relaxed for the unsafe situations.
 //! Instead, the simulated operator avoids them:
 //!
 //! - A successor is removed instead of restarted if, after a restart, it could campaign as its
