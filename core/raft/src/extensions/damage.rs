@@ -8,6 +8,10 @@
 //! The no-op ensures that the new snapshot ends at a later index than the damaged one. Two
 //! snapshots of the same state may differ in their bytes, and a follower would mix up their chunks
 //! if both ended at the same index.
+//!
+//! The repair is stuck if committing the no-op needs a follower that is itself waiting for the
+//! snapshot. The leader then keeps retrying the read, and steps down if an unreachable voter might
+//! have the data.
 
 use biglock_base::Time;
 

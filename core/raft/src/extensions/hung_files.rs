@@ -7,6 +7,10 @@
 //! The files of all nodes may hang at once, which a leader cannot detect. To avoid constant
 //! elections, a node that is re-elected during the same hang waits twice as long each time before
 //! it steps down again.
+//!
+//! The first wait is three maximum election timeouts plus one second. The wait returns to that
+//! value when an unreachable voter comes back. The node's once-a-second check of its files counts
+//! as a read.
 
 use std::time::Duration;
 

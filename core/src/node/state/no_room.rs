@@ -10,6 +10,9 @@
 //!   instead of the snapshot.
 //! - If that snapshot came from the leader, the node has no such entries. It retries the same write
 //!   after the pause.
+//!
+//! The pause grows from 4 to 64 times the maximum election timeout. Requesting a snapshot shortens
+//! it to one timeout.
 
 use super::NodeState;
 use crate::node::Stopped;

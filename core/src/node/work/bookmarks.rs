@@ -9,6 +9,11 @@
 //! that changed the table, with each command replaced by its reply. At startup, these entries are
 //! replayed through `apply_entry`. Once the deltas add up to more than the last full table, the
 //! next bookmark holds the full table again.
+//!
+//! After a recovery, the survivor may keep its state. But if the node then takes a snapshot, and a
+//! power failure undoes all of the state's batches since the recovery, the next start fails with
+//! "the state machine belongs to another cluster". The node can no longer tell that state from one
+//! with writes that the recovery lost, so it does not overwrite it.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -8,6 +8,18 @@
 //! A snapshot also ends a run if the run lacks the snapshot's last entry: the entries after the
 //! snapshot then continue the leader's log, and not the one on this disk. Entries that intact data
 //! shows to be overwritten are dropped, so runs never overlap.
+//!
+//! # Limits
+//!
+//! `--salvage` fails if neither a snapshot nor the first log entry is intact. It also fails if the
+//! damage has raised a log file's version, because the file then seems to come from a newer
+//! release. Use another directory or a backup in these cases.
+//!
+//! If the end of the log is damaged or missing, entries after the printed range may be lost too.
+//!
+//! If the damaged record or snapshot had overwritten uncommitted entries, the salvaged log can end
+//! with some of those entries. The writes that replaced them are then lost too, although their
+//! indexes are below the printed range.
 
 use std::io::{self, Read};
 use std::path::Path;

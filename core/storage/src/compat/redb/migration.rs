@@ -6,6 +6,10 @@
 //!
 //! - The log has newer writes, so only the deletion of the database was lost. The log is kept.
 //! - The database has newer writes, so an earlier release has run since. The log is replaced.
+//!
+//! A failed directory fsync followed by a power failure can undo the deletion. If the node has
+//! written nothing since the migration, it may then refuse the database as damaged, because the
+//! directory looks as if release 0.1.0 had lost a write.
 
 use std::path::Path;
 
