@@ -101,6 +101,19 @@
 //! | `pipeline` | tracks the released transfers, and decides when to suspend pipelining |
 //! | `backoff` | decides how long GSO or pipelining stays suspended after a loss |
 //! | `reassembly` | stores incoming fragments within a memory limit, and produces the acks |
+//!
+//! # Losses and duplicates that remain
+//!
+//! - A Raft message of up to 1,200 bytes, or a client's message that fits into one datagram, is
+//!   sent once, so it can be lost or reordered. Without keys, a datagram that the network
+//!   duplicates is delivered twice.
+//! - A node abandons its fragmented messages to a silent client as it does those to a peer. It also
+//!   drops queued entries that a new term or a retransmission replaces.
+//! - A fragmented message can arrive twice if its receiver restarts, or if so many acks are lost
+//!   that the sender starts over with smaller datagrams.
+//!
+//! A client ignores replies to its earlier calls, and replies to an earlier client on the same
+//! port.
 
 mod backoff;
 mod congestion;

@@ -5,6 +5,13 @@
 //! *final period* before the deadline, the client therefore [queries](crate::codec::leader_query)
 //! each address that may have the request. Only activity in that period counts, because a node that
 //! was active earlier may have failed since.
+//!
+//! A node that holds a read but knows no leader is not reported as `Working`.
+//!
+//! The final period is the last third of the timeout or the last second, whichever is shorter.
+//!
+//! If a single fragment takes about a third of the timeout, a dead node can also seem to be
+//! sending.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,8 @@
 //! Adapts the client's retry timeouts to the measured latency, separately for reads and writes.
+//!
+//! Large writes and reads retry less often than small writes. Fragments are retransmitted with
+//! exponential backoff, and a read waits up to 240 ms between early retries, or up to 1.5 seconds
+//! if earlier replies were slow.
 
 use std::time::Duration;
 

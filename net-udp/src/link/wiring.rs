@@ -1,5 +1,10 @@
 //! Warns about misconfiguration ("wiring" mistakes), such as a wrong node ID, cluster number or
 //! peer address in a `UdpConfig`.
+//!
+//! Misdirected messages cause a warning only if they keep arriving for three maximum election
+//! timeouts, because containers that swap addresses briefly receive each other's messages. With
+//! host names, the messages must also outlast the next DNS refresh. A resolver that returns a stale
+//! address for longer than that still triggers the warning.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
