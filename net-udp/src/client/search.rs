@@ -30,6 +30,11 @@
 //!    slow, the first retry of a small request goes to the same leader. If that node remains the
 //!    leader for longer than a failover takes, the retry interval keeps doubling, up to a tenth of
 //!    the call's timeout.
+//!
+//! Backing off relieves an overloaded leader, but can cause a needless timeout if the leader was
+//! only briefly unreachable, and a client cannot tell the two cases apart. The extra backoff for a
+//! slow leader is therefore limited to a tenth of the call's timeout. As a result, clients with
+//! short timeouts send more retries during an overload.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

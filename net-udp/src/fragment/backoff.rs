@@ -1,5 +1,10 @@
 //! Exponential backoff for an optimization (GSO batching or pipelining) that is suspended after a
 //! loss.
+//!
+//! Losing adjacent fragments suggests a driver that drops GSO batches, so the sender then suspends
+//! GSO for new fragments. It does not do so after a mere timeout, which usually means a busy
+//! receiver. The suspension lasts for a number of fragments rather than a time, so that it does not
+//! expire between infrequent messages.
 
 /// A pause grows to at most this multiple of its initial length.
 const MAX_FACTOR: u32 = 256;

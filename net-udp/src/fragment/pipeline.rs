@@ -9,6 +9,13 @@
 //! retransmitting a fragment, so pipelining is then paused for a number of *rounds*. A round ends
 //! when a transfer that began during the round has arrived without loss. While transfers overlap,
 //! that takes about one RTT. During a pause, each loss-free transfer is one round.
+//!
+//! The first pause lasts until eight messages have arrived intact. If another is lost within 32
+//! round trips of resuming, the next pause is twice as long.
+//!
+//! On a low-RTT path, waiting for an ack takes little time. The transport then waits and sends
+//! everything queued as one message, which saves CPU time. Snapshots and client messages are never
+//! pipelined.
 
 use std::collections::VecDeque;
 

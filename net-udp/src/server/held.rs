@@ -1,6 +1,10 @@
 //! Remembers (*holds*) each client's latest request for a short time, so that the node can notify
 //! the client as soon as the leader changes. The command is not stored, because the client resends
 //! it to the new leader. Only the receiver thread uses this state, which does no I/O.
+//!
+//! A node that is asked for the leader also answers immediately, to show that it is alive. The
+//! receiver thread checks for a new leader on each pass of its loop, so the notification needs no
+//! extra thread or timer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

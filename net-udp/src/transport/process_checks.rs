@@ -17,6 +17,8 @@
 //! Probes never block, and late answers still count. The thread polls for answers immediately, and
 //! then at intervals that grow with the age of the latest probe. It sleeps only on the transport's
 //! monitor, so an unanswered probe delays neither the next probe nor a shutdown.
+//!
+//! Probes have no timeout, because any fixed timeout would be too short for some network.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;

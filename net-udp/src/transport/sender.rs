@@ -1,5 +1,9 @@
 //! The sender thread. It sends fragmented messages, retransmits lost fragments, and starts the
 //! periodic DNS lookups and key file reloads.
+//!
+//! The thread that calls `send` may start a small transfer itself. It sends no fragments for other
+//! queues, so its work stays bounded. Only one thread sends fragments at a time, so a caller that
+//! is preempted meanwhile delays the other transfers, but not heartbeats or votes.
 
 use std::sync::Arc;
 

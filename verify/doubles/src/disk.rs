@@ -241,7 +241,7 @@ impl FakeDisk {
     /// every file operation, in the middle of writes, and at the end.
     ///
     /// The state just after a failed directory fsync is omitted, because a kill there would prevent
-    /// the storage from recording the failure. `docs/design.md` lists this as a known limit.
+    /// the storage from recording the failure. Its `disk/identity.rs` describes this known limit.
     pub fn states_during(&self, work: impl FnOnce()) -> Vec<State> {
         self.disk().steps = Some(Vec::new());
         work();

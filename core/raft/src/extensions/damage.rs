@@ -12,6 +12,9 @@
 //! The repair is stuck if committing the no-op needs a follower that is itself waiting for the
 //! snapshot. The leader then keeps retrying the read, and steps down if an unreachable voter might
 //! have the data.
+//!
+//! The leader reports the repair once its log has durably recorded the new snapshot. From then on,
+//! a start skips the damaged segment, even if it is not deleted yet.
 
 use biglock_base::Time;
 

@@ -15,6 +15,10 @@
 //! A message from the leader cancels both effects. It also exposes the report as a false alarm, and
 //! the follower stops probing for the rest of the term. To discover unreliable probes before they
 //! can do harm, the follower sends one test probe while heartbeats are still arriving.
+//!
+//! The veto has a cost when leases are enabled. A leader that crashed and restarted at once refuses
+//! all pre-votes for a while, which the followers take for a veto. This delays the election by up
+//! to two heartbeat intervals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -19,6 +19,9 @@
 //!
 //! With the default timeouts, a leader's pause of over 70 ms raises the earliest election timeout
 //! from 150 to 240 ms for the next 30 s.
+//!
+//! With a narrow range, the vote may still split a second time, because the first retry keeps the
+//! configured timeout, which tests with fixed timeouts rely on.
 
 use std::time::Duration;
 

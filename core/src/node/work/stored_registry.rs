@@ -4,6 +4,9 @@
 //! because a node learns a received snapshot's registry only by restoring that snapshot. The
 //! protocol finds a newer registry in the log by itself. It does not decode snapshots, however, and
 //! the node may vote and campaign long before a large snapshot is restored.
+//!
+//! A snapshot received while running can have a newer registry too, so a node whose registry lacks
+//! a voter does not campaign until it has restored that snapshot.
 
 use super::snapshot_data::read_sessions;
 use crate::raft::RegistryAt;

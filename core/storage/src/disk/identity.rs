@@ -9,6 +9,11 @@
 //!
 //! The file is replaced atomically by a rename. It is created if it is missing, as in a directory
 //! from an earlier release.
+//!
+//! A restarting node rewrites the file if its last update has failed, unless the disk is full.
+//! There is one known limit: the node cannot know of a directory fsync that failed while the
+//! process was being killed. If a file system keeps working after such a failure, a later power
+//! failure can undo that update. The cluster may then reject the node, which must be replaced.
 
 use std::fmt::Display;
 use std::fs;

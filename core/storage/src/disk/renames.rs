@@ -5,6 +5,10 @@
 //! between the rename and the end of its own fsync.
 //!
 //! The counters have their own lock, because no invariant ties them to the rest of the storage.
+//!
+//! A write that starts a segment or updates the identity may have to wait for the results of
+//! overlapping fsyncs, and the node stops if one has failed. A failure that affects only obsolete
+//! files is a warning.
 
 use std::io;
 
