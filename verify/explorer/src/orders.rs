@@ -33,6 +33,9 @@
 //! On a *slow* node, other events can happen while background work is in progress. That work is
 //! writing, applying, saving a snapshot, and reading or storing the data that a follower needs to
 //! catch up.
+//!
+//! States are compared by a 128-bit hash. Besides `JoinProgress`, that hash omits one more detail:
+//! if a leader has queued three or more reads of its on-disk log, it ignores part of their order.
 
 mod interrupted;
 mod shipped;

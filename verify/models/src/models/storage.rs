@@ -3,6 +3,8 @@
 //! Each model applies [operations](workload::Step) to a storage and compares it with a [reference].
 //! The models in [`races`] interleave the storage's threads. The models in [`faults`] are
 //! single-threaded, and enumerate workloads, crashes, I/O errors and corruption.
+//!
+//! Only `storage-failed-fsync` races the wait for another thread's directory fsync.
 
 mod beside;
 mod faults;

@@ -8,6 +8,9 @@
 //! A scenario can wake its callers several times, but one search explores only one of these
 //! wake-ups, and runs the earlier ones on a fixed schedule. The search is repeated for each
 //! wake-up.
+//!
+//! To confirm that the wake-ups are searched, every call that can sleep has a reachability
+//! assertion, such as `promote after a wait`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

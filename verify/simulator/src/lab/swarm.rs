@@ -32,6 +32,8 @@
 //!   disks before a command.
 //! - The failure detector wrongly reports the leader as dead, and the leader's objection does not
 //!   reach the candidate or carries no cluster identity.
+//!
+//! In these tests, two snapshots of the same state differ in their bytes and their length.
 
 mod disks;
 mod divergence;

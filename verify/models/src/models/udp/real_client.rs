@@ -5,6 +5,10 @@
 //! (module `site`) run. Each model chooses a cluster layout and the faults that may occur. The
 //! `caller` module checks the result of every call, and `site` checks that the client does not use
 //! the wrong cluster.
+//!
+//! The client's sends can also fail. No further fault is injected while the client is cut off. In
+//! `real-client-same-port`, a client inherits the port of a killed client, and receives the replies
+//! meant for that client.
 
 mod caller;
 mod faults;

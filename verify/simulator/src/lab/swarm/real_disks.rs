@@ -4,6 +4,16 @@
 //! after it has reported replacing damaged data. In all these cases, the test restarts the node
 //! without repairing its data directory. Nodes are also started on full disks, and get more space
 //! only if the start fails.
+//!
+//! The test helps a node in only two cases, in which the manual promises no restart. It frees space
+//! if a start fails on a full disk, and it undoes corruption that the node has not reported as
+//! repaired. It also avoids one known limit: a kill during a directory fsync that fails.
+//!
+//! The test also salvages copies of the data directories. Without damage, nothing may be lost. With
+//! one damaged file, salvage must refuse, or keep a prefix of a log that the node once held and
+//! report the loss. If that file is the last log segment, the reported range is not checked, and
+//! after a power failure the report may be missing. Some runs continue with a cluster that is
+//! recovered from such a copy, or restored from a backup.
 
 use std::sync::MutexGuard;
 
