@@ -1,4 +1,7 @@
 //! Formats the results of the `situation` benchmark as a table, a plot and JSON.
+//!
+//! Beyond a million writes, the plot, the JSON and the percentiles use a random sample of that
+//! size. The count, minimum, mean and maximum always cover every write.
 
 use std::time::Duration;
 

@@ -3,6 +3,9 @@
 //!
 //! The node ID configured for an address is only an initial guess. An address is assigned to
 //! whichever node last replied from it, so a service address or one DNS name for all nodes works.
+//!
+//! An active client refreshes its member list once a second. When replies are slow, it refreshes
+//! about every tenth call, and at least every 30 seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -3,6 +3,9 @@
 //! Large writes and reads retry less often than small writes. Fragments are retransmitted with
 //! exponential backoff, and a read waits up to 240 ms between early retries, or up to 1.5 seconds
 //! if earlier replies were slow.
+//!
+//! A call that spanned an outage would inflate the retry timer and slow down the next failover, so
+//! one late call can at most double it.
 
 use std::time::Duration;
 

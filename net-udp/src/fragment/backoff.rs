@@ -5,6 +5,9 @@
 //! GSO for new fragments. It does not do so after a mere timeout, which usually means a busy
 //! receiver. The suspension lasts for a number of fragments rather than a time, so that it does not
 //! expire between infrequent messages.
+//!
+//! Some drivers drop GSO batches silently, so a fragment is always retransmitted as a plain
+//! datagram.
 
 /// A pause grows to at most this multiple of its initial length.
 const MAX_FACTOR: u32 = 256;

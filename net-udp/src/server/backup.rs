@@ -3,6 +3,9 @@
 //! Each backup has a thread that takes the snapshot and reads it, so that the receiver thread never
 //! waits for the disk. The open snapshot file stays readable after newer snapshots replace it,
 //! unless the node has to reclaim its disk space for the log.
+//!
+//! An idle backup is closed without rechecking its timeout, because its file must first be closed
+//! outside the lock. A request that arrives in between is told to begin again.
 
 use std::io::Read;
 use std::sync::Arc;

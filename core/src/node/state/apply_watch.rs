@@ -3,6 +3,11 @@
 //!
 //! A *turn* is one iteration of the apply thread's loop: a batch of callbacks and commands, or
 //! taking or restoring a snapshot.
+//!
+//! With snapshots in files, the apply thread reports progress ("continue applying") after a fixed
+//! number of commands or callbacks, or after each one while snapshot I/O hangs. Otherwise a long
+//! batch would look like a hung state machine, which together with hung snapshot I/O can make a
+//! leader step down.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

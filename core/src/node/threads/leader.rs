@@ -1,4 +1,9 @@
 //! The leader thread, which sends heartbeats and does the other timer-driven work on every node.
+//!
+//! Winning an election usually does not have to wake the leader thread. On a voting follower, that
+//! thread sleeps until one heartbeat interval after the election deadline, unless it has other
+//! work. If the node wins, the thread's own timer therefore fires in time for the next heartbeat.
+//! This does not apply to leaders and non-voting nodes, which have no election deadline.
 
 use super::{NodeThreads, WaitOrStop};
 use crate::Outside;

@@ -9,6 +9,9 @@
 //! A write that starts a segment or updates the identity may have to wait for the results of
 //! overlapping fsyncs, and the node stops if one has failed. A failure that affects only obsolete
 //! files is a warning.
+//!
+//! The critical sections are skipped if a directory fsync cannot fail: on Windows, and in the
+//! models that inject no I/O error.
 
 use std::io;
 

@@ -11,6 +11,10 @@
 //!
 //! The releases that used redb also read this file. If it records a write and there is no database,
 //! they refuse to open the directory.
+//!
+//! If the numbers were rolled back and the disk also damages the end of the log, the node may drop
+//! acknowledged writes. It warns if it finds part of a record, but cannot notice records that are
+//! zeroed or missing.
 
 use std::io::{self, Read};
 use std::path::Path;

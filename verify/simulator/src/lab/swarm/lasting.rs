@@ -1,5 +1,9 @@
 //! The phase of a randomised test in which some faults stay in place. Every API call must still
 //! return, and once the test has repaired a majority of the nodes, those nodes must serve requests.
+//!
+//! The majority must also stay available if snapshot I/O then hangs on every node, or if all disks
+//! become full or equally slow. The faulty minority is disconnected for these cases, and whenever
+//! pre-vote or check-quorum is disabled.
 
 use std::ops::Range;
 use std::time::Duration;
