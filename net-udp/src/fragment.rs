@@ -91,17 +91,6 @@
 //! one layer retransmits that data. A transfer that restarts with another datagram size may be
 //! delivered twice, which Raft and the clients tolerate like any other duplicate.
 //!
-//! # Files
-//!
-//! | file | job |
-//! |---|---|
-//! | `sender` | does the handshake, chooses the datagram size, and drives the current transfer |
-//! | `retransmission` | tracks the fragments of one transfer, and detects their loss |
-//! | `congestion` | derives the window, the pacing and the timeout from delay and loss |
-//! | `pipeline` | tracks the released transfers, and decides when to suspend pipelining |
-//! | `backoff` | decides how long GSO or pipelining stays suspended after a loss |
-//! | `reassembly` | stores incoming fragments within a memory limit, and produces the acks |
-//!
 //! # Losses and duplicates that remain
 //!
 //! - A Raft message of up to 1,200 bytes, or a client's message that fits into one datagram, is
@@ -114,6 +103,17 @@
 //!
 //! A client ignores replies to its earlier calls, and replies to an earlier client on the same
 //! port.
+//!
+//! # Files
+//!
+//! | file | job |
+//! |---|---|
+//! | `sender` | does the handshake, chooses the datagram size, and drives the current transfer |
+//! | `retransmission` | tracks the fragments of one transfer, and detects their loss |
+//! | `congestion` | derives the window, the pacing and the timeout from delay and loss |
+//! | `pipeline` | tracks the released transfers, and decides when to suspend pipelining |
+//! | `backoff` | decides how long GSO or pipelining stays suspended after a loss |
+//! | `reassembly` | stores incoming fragments within a memory limit, and produces the acks |
 
 mod backoff;
 mod congestion;

@@ -1,9 +1,8 @@
 //! The result tables divide each latency by a lower bound, which is itself measured and can be
 //! distorted by noise. This module detects implausible bounds, so that the tables omit the ratio.
 //!
-//! Noise can inflate a measured bound. The table prints an explanation instead of a ratio if the
-//! bound exceeds the median latency, or if its `floor` exceeds that of a configuration with more
-//! messages.
+//! A table prints an explanation instead of a ratio if the bound exceeds the median latency, or if
+//! its `floor` exceeds that of a configuration with more messages.
 
 /// One result row's median latency and its measured lower bound. All times are in nanoseconds.
 #[derive(Clone, Copy, Debug)]

@@ -7,8 +7,6 @@
 //! client retries. A fragmented request is never dropped for these reasons, because its client
 //! would have to upload all of it again.
 //!
-//! The backlog holds up to 16 MiB, and keeps a request for up to 4 seconds.
-//!
 //! If a fragmented request would take the backlog above 8 MiB, the node serves it immediately
 //! instead. Beyond that limit, large requests can therefore overtake small ones.
 

@@ -2,8 +2,7 @@
 //!
 //! The manual promises that a node can restart after a kill, a power failure or a failed fsync, and
 //! after it has reported replacing damaged data. In all these cases, the test restarts the node
-//! without repairing its data directory. Nodes are also started on full disks, and get more space
-//! only if the start fails.
+//! without repairing its data directory.
 //!
 //! The test helps a node in only two cases, in which the manual promises no restart. It frees space
 //! if a start fails on a full disk, and it undoes corruption that the node has not reported as
