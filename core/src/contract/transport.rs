@@ -55,7 +55,10 @@ const STALL: Body = Body::ReadIndex { read: 0 };
 /// several threads, and to an unknown node. Finally, it sends thousands of messages to a node that
 /// has stopped reading and to one that has shut down, and stops the transports.
 ///
-/// It cannot restart a transport, so it does not test [reconnecting](Transport#dead-peers).
+/// It cannot restart a transport, so it does not test [reconnecting](Transport#dead-peers). It
+/// also misses a dead peer that delays each `send` by less than `timeout`. And if the first unread
+/// message already holds up the other peers, it assumes that the transports share a receiving
+/// thread, and skips the test of a peer that has stopped reading.
 ///
 /// `timeout` is how long a call may block, and how long a message is retransmitted. Only a check
 /// that fails, or a `stop` that drains a dead peer's queue, waits that long, so choose several

@@ -318,7 +318,9 @@ fn a_damaged_snapshot_is_an_error_and_changes_nothing() {
 fn the_error_names_the_remedy() {
     let mut store = KvStore::new();
     let error = store.restore(b"not a snapshot").unwrap_err();
-    assert!(error.to_string().contains("let the leader send it one"));
+    for words in ["keep this storage", "If the other nodes serve your data"] {
+        assert!(error.to_string().contains(words), "{error}");
+    }
     assert!(error.source().is_some());
     let newer = codec::encode(&("biglock::kv 2", BTreeMap::<&str, &[u8]>::new()));
     let error = store.restore(&newer).unwrap_err();

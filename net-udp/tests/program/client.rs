@@ -201,7 +201,11 @@ fn a_node_is_added_leads_and_another_is_removed() {
     };
     let old = cluster.node(1, 3, &[]);
     let back = add(&cluster);
-    back.failed_with(&["before it was removed", "an empty --data directory"]);
+    back.failed_with(&[
+        "before it was removed",
+        "so keep it",
+        "a new --data directory",
+    ]);
     back.failed_with(&["an --id that this cluster has never used"]);
     old.signal(Signal::KILL);
     old.ended();

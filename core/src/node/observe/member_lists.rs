@@ -47,10 +47,11 @@ impl fmt::Display for ListConflict {
         f.write_str(
             ". Editing `--peers` or `Config::members` does not repair this. Keep all data \
              directories, and compare the status of all nodes. If they have different leaders, \
-             the data may have diverged: stop all nodes, and see `biglock recover --help`. \
-             Otherwise transfer leadership to a node that shows the right members, and move that \
-             node to its present address (`biglock members move`, `Node::move_member`), which \
-             replicates its list. Then configure that list on all its members",
+             the data may have diverged: copy any data that is only in memory, stop all nodes, and \
+             see `biglock recover --help`. Otherwise transfer leadership to a node that shows the \
+             right members, and move that node to its present address (`biglock members move`, \
+             `Node::move_member`), which replicates its list. Then configure that list on all its \
+             members",
         )
     }
 }

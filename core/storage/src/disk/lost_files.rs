@@ -251,7 +251,7 @@ fn describe(folder: &dyn Folder, report: &Report) -> String {
          memory may hold the only copy of the data. To save the data, stop whatever changes the \
          files, {create}commit any write (`biglock put` with an unused key), and then take a \
          snapshot on this node (`biglock snapshot` or `Node::snapshot`). Repeat the write and the \
-         snapshot until the node reports that its files are complete again",
+         snapshot until the node reports the repair",
         folder.path(&name).display()
     )
 }
