@@ -344,9 +344,13 @@ pub(super) static SETUPS: &[Setup] = &[
         },
         // A heartbeat overtakes the entries that are in transit to the third node. The node lacks
         // those entries and rejects the heartbeat. The leader has already compacted its log, so it
-        // sends a snapshot.
+        // sends a snapshot. This takes four entries, because the leader keeps a follower's entries
+        // while they are smaller than the snapshot.
         opening: &[
             FOUND,
+            COMMIT,
+            COMMIT,
+            COMMIT,
             COMMIT,
             COMPACT,
             COMMIT,
