@@ -39,11 +39,13 @@ const SHIPPED: [&str; 6] = [
 /// Modules that need no coverage:
 /// - the `biglock` binary;
 /// - the wrapper around parking_lot and loom, which reports its callers' locations, not its own;
-/// - one step of `check_storage`, which waits in real time and runs no node.
-const EXCLUDED: [&str; 3] = [
+/// - the helper threads of the conformance tests, which wait in real time and run no node.
+const EXCLUDED: [&str; 5] = [
     "net-udp/src/bin",
     "core/lock/src/sync",
     "core/src/contract/late_drop",
+    "core/src/contract/paused",
+    "core/src/contract/transport/load",
 ];
 
 const PROPERTY: &str = "a model reaches every critical section and wait of the shipped source";

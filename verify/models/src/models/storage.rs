@@ -163,6 +163,14 @@ pub const MODELS: &[Model] = &[
         ..STORAGE
     },
     Model {
+        name: "storage-beside-presence",
+        property: "beside the log of another storage, the loaded snapshot is reported as lost only once it is deleted",
+        threads: 2,
+        goals: &["a lost snapshot is reported"],
+        body: beside::loaded,
+        ..STORAGE
+    },
+    Model {
         name: "storage-failed-fsync",
         property: "a rename is never acknowledged if another thread's failed fsync discards it",
         threads: 1,

@@ -4,8 +4,9 @@
 //! in a single interleaving. Each execution opens a storage at most four times, because opening a
 //! storage spawns a thread, and loom allows only four spawned threads.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use biglock::disk_parts::Folder;
 use biglock::{Batch, Clock, MemoryStorage, Outside, Snapshot, Storage, WithSnapshotFiles};
 use biglock_doubles::disk::State;
 
@@ -49,6 +50,58 @@ pub fn replaced(world: &World) {
         let left = folder.list("snapshot-", "");
         let latest = ["snapshot-000000000005-1.biglock"];
         assert_eq!(left, latest, "only the latest snapshot stays");
+    });
+}
+
+/// The storage is loaded while its files are checked. The check must not report a loss, but a later
+/// one must notice that the loaded snapshot is deleted.
+pub fn loaded(world: &World) {
+    let folder = ModelFolder::new(world, State::default());
+    let (files, sizes) = (Arc::new(folder.clone()), Layout::Prepared.sizes());
+    let (mut log, stored) = (MemoryStorage::new(), snapshot(at(1, 2), 20));
+    let written = log.write(&Outside::claim("disk"), naming(&stored));
+    written.expect("the log is in memory");
+    let storage = WithSnapshotFiles::open_in(log, files, sizes, Clock::manual());
+    let mut storage = storage.expect("the folder is sound");
+    let (store, monitor) = (
+        storage.snapshot_store().expect("it has one"),
+        storage.monitor(),
+    );
+    save(&*store, &stored).expect("the folder is sound");
+    // The storage thread runs until it sleeps.
+    checker::yield_now();
+    world.run.forget();
+    world.run.register_lock(monitor.clone());
+    let warns = move |outside: &mut Outside| {
+        monitor.enter(outside, "look for a warning", |state| {
+            state.has_lost_files()
+        })
+    };
+    let storage = Arc::new(Mutex::new(storage));
+    let (loading, has_warned) = (storage.clone(), warns.clone());
+    world.thread("disk", move |outside| {
+        assert!(!has_warned(outside), "a sound disk causes a warning");
+        let loaded = loading.lock().unwrap().load(outside);
+        loaded.expect("the snapshot is saved");
+    });
+    let (checked, has_warned) = (store.clone(), warns.clone());
+    world.thread("transfer", move |outside| {
+        assert!(!has_warned(outside), "a sound disk causes a warning");
+        checked.check_files().expect("the folder is sound");
+    });
+    let there = world.clone();
+    world.finally(move || {
+        checker::stop_exploring();
+        assert!(
+            !warns(&mut Outside::caller()),
+            "a sound disk causes a warning"
+        );
+        let deleted = folder.remove("snapshot-000000000002-1.biglock");
+        deleted.expect("the loaded snapshot has a file");
+        store.check_files().expect("the loss does not stop a node");
+        assert!(warns(&mut Outside::caller()), "the loss goes unnoticed");
+        there.reached("a lost snapshot is reported");
+        drop(storage);
     });
 }
 
