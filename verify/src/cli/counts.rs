@@ -1,5 +1,6 @@
 //! Stores how many executions or states each search is expected to visit. These counts serve as
-//! cost estimates for scheduling the checks. A changed count produces a note, not a failure.
+//! cost estimates for scheduling the checks, and show which searches have grown. A changed count
+//! produces a note, not a failure.
 
 use std::fs;
 

@@ -21,17 +21,29 @@ pub fn is_partial(row: &ModelRow) -> bool {
 /// Formats the summary table, with one line per topic. `checks` gives each search's topic. A row
 /// that is not listed in `checks` is counted as a simulator test.
 pub fn topic_table(rows: &[ModelRow], checks: &[Declared]) -> String {
+    topic_table_with(rows, checks, &[])
+}
+
+/// Like [`topic_table`], but a topic does not pass if one of its searches is named in `cancelled`.
+pub fn topic_table_with(rows: &[ModelRow], checks: &[Declared], cancelled: &[String]) -> String {
+    let topic_of = |name: &str| {
+        let check = checks.iter().find(|check| check.name == name);
+        check.map_or(Topic::Simulator, |check| check.topic)
+    };
     let mut topics: BTreeMap<Topic, Vec<&ModelRow>> = BTreeMap::new();
     for row in rows {
-        let check = checks.iter().find(|check| check.name == row.name);
-        let topic = check.map_or(Topic::Simulator, |check| check.topic);
-        topics.entry(topic).or_default().push(row);
+        topics.entry(topic_of(&row.name)).or_default().push(row);
     }
     let cells = topics.into_iter().map(|(topic, rows)| {
         let first = rows[0];
         let failed = rows.iter().filter(|row| !row.passed()).count();
+        let cancelled = cancelled
+            .iter()
+            .filter(|name| topic_of(name) == topic)
+            .count();
         let result = match failed {
             1.. => format!("{failed} FAILED"),
+            0 if cancelled > 0 => format!("{cancelled} cancelled"),
             0 if first.is_sample() => "sampled".into(),
             0 if rows.iter().any(|row| is_partial(row)) => "in part".into(),
             0 if rows.iter().any(|row| row.found.is_some()) => "as expected".into(),
@@ -43,7 +55,7 @@ pub fn topic_table(rows: &[ModelRow], checks: &[Declared]) -> String {
             right(rows.len()),
             right(thousands(total(&rows))),
             super::rows::unit_after(total(&rows), first.unit()).into(),
-            verdict_cell(&result, failed == 0),
+            verdict_cell(&result, failed == 0 && cancelled == 0),
             right(format!("{seconds:.1}")),
         ]
     });
@@ -254,6 +266,16 @@ mod tests {
         let checks = ["udp-a", "udp-b"].map(|name| declared(name, Topic::Transport));
         assert!(topic_table(&rows, &checks).contains("1 FAILED"));
         assert!(verdict(&rows, false)[0].starts_with("1 of 2 models hold"));
+    }
+
+    #[test]
+    fn a_topic_with_a_cancelled_search_does_not_pass() {
+        let (mut rows, checks) = every_kind();
+        let cancelled = [rows.remove(0).name];
+        let table = topic_table_with(&rows, &checks, &cancelled);
+        let marked = Vec::from_iter(table.lines().filter(|line| line.contains("1 cancelled")));
+        assert_eq!(marked.len(), 1, "{table}");
+        assert!(marked[0].starts_with(Topic::Lock.title()), "{table}");
     }
 
     #[test]

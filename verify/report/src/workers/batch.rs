@@ -1,6 +1,8 @@
 //! Runs the selected checks, each in its own process, and can stop early after a failure.
 
 mod finer;
+mod queue;
+mod supervisor;
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,6 +13,9 @@ use super::{Ended, Run, WorkerMessage, pool};
 use crate::output::words::many;
 use crate::table::failures::Outcome;
 use crate::table::{Failure, ModelRow, Searched};
+use queue::{Order, Queue};
+
+pub use supervisor::Supervisor;
 
 /// A check that is ready to run.
 #[non_exhaustive]
@@ -40,12 +45,12 @@ impl Planned {
     }
 
     /// Runs all searches of this check. Returns `None` if `stop` cancelled them.
-    fn run(&self, progress: &dyn Fn(u64), stop: &AtomicBool) -> Option<Outcome> {
+    fn run(&self, progress: &dyn Fn(u64), stop: &dyn Fn() -> bool) -> Option<Outcome> {
         let outcome = self.search(progress, stop)?;
         self.refine(outcome, progress, stop)
     }
 
-    fn search(&self, progress: &dyn Fn(u64), stop: &AtomicBool) -> Option<Outcome> {
+    fn search(&self, progress: &dyn Fn(u64), stop: &dyn Fn() -> bool) -> Option<Outcome> {
         let outcome = self.outcome(&self.run, progress, stop)?;
         // A deliberately broken program can fail in several ways, and the search order decides
         // which failure is found first. After an unexpected failure, retry without preemption
@@ -67,7 +72,12 @@ impl Planned {
         Some(outcome)
     }
 
-    fn outcome(&self, run: &Run, progress: &dyn Fn(u64), stop: &AtomicBool) -> Option<Outcome> {
+    fn outcome(
+        &self,
+        run: &Run,
+        progress: &dyn Fn(u64),
+        stop: &dyn Fn() -> bool,
+    ) -> Option<Outcome> {
         let done = Cell::new(0);
         let progress = |count| {
             done.set(count);
@@ -149,16 +159,29 @@ impl Batch {
     /// Runs up to `at_once` checks at a time, and returns their outcomes in the order of `checks`.
     /// If the batch stops early, the unfinished checks are omitted.
     pub fn run(&self, checks: &[Planned], at_once: usize) -> Vec<Outcome> {
+        self.run_with(checks, at_once, None)
+    }
+
+    /// Like [`Batch::run`]. With a `supervisor`, one worker starts with the shortest checks, and
+    /// the searches that the supervisor cancels are omitted too.
+    pub fn run_with(
+        &self,
+        checks: &[Planned],
+        at_once: usize,
+        supervisor: Option<&Supervisor>,
+    ) -> Vec<Outcome> {
         let names: Vec<&str> = checks.iter().map(|check| &check.row.name[..]).collect();
-        let priority = |at: usize| {
-            if self.fail_fast {
-                u64::MAX - checks[at].cost
-            } else {
-                checks[at].cost
-            }
+        let order = match supervisor {
+            _ if self.fail_fast => Order::ShortestFirst,
+            Some(_) => Order::BothEnds,
+            None => Order::LongestFirst,
         };
+        let stop = || self.stop.load(Ordering::Relaxed);
         let job = |_, at: usize, progress: &dyn Fn(u64)| {
-            let outcome = checks[at].run(progress, &self.stop)?;
+            let outcome = match supervisor {
+                Some(supervisor) => supervisor.run(&checks[at], progress, &stop)?,
+                None => checks[at].run(progress, &stop)?,
+            };
             // Stop after a hang even without `fail_fast`. A bug that hangs one check usually hangs
             // many, and each of them would wait for the full timeout.
             if let Some(failure) = &outcome.row.failure
@@ -173,7 +196,9 @@ impl Batch {
             _ => String::new(),
         };
         let costs = Vec::from_iter(checks.iter().map(|check| check.cost));
-        let outcomes = pool::spread_by_cost((&names, &costs), at_once, priority, job, finished);
+        let queue = Queue::new(&costs, order);
+        let next = |worker| queue.next(worker);
+        let outcomes = pool::spread_by_cost((&names, &costs), at_once, next, job, finished);
         outcomes.into_iter().flatten().collect()
     }
 }
@@ -184,10 +209,11 @@ mod tests {
 
     use super::*;
 
-    const HOLDS: &str = r#"echo '{"Found":{"executions":1,"exhausted":true,"goals":{}}}'"#;
+    pub(super) const HOLDS: &str =
+        r#"echo '{"Found":{"executions":1,"exhausted":true,"goals":{}}}'"#;
     const BLOCKS: &str = "exec sleep 100";
 
-    fn check(name: &str, cost: u64, script: &str) -> Planned {
+    pub(super) fn check(name: &str, cost: u64, script: &str) -> Planned {
         let row = ModelRow::new(name, "threads", "it holds", String::new());
         Planned {
             cost,
@@ -223,9 +249,7 @@ mod tests {
     #[test]
     fn a_process_without_progress_fails() {
         let check = check("a", 1, BLOCKS);
-        let ended = check
-            .run
-            .watch(|_| (), &AtomicBool::new(false), Duration::from_secs(1));
+        let ended = check.run.watch(|_| (), &|| false, Duration::from_secs(1));
         let row = row_of(check.row, Ok(ended.unwrap().unwrap().0));
         // The message names the configured limit, without the child's grace period.
         let message = row.failure.unwrap().message;

@@ -79,31 +79,7 @@ pub fn spread<R: Send>(
     job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
     finished: impl Fn(&R) -> String + Sync,
 ) -> Vec<R> {
-    spread_on(Screen::new(names, unit, None), at_once, size, job, finished)
-}
-
-/// Like [`spread`], but the overall progress weights each job by its cost. If all costs are zero,
-/// the jobs count equally.
-pub(super) fn spread_by_cost<R: Send>(
-    (names, costs): (&[&str], &[u64]),
-    at_once: usize,
-    size: impl Fn(usize) -> u64,
-    job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
-    finished: impl Fn(&R) -> String + Sync,
-) -> Vec<R> {
-    let costs = Some(costs).filter(|costs| costs.iter().any(|&cost| cost > 0));
-    let screen = Screen::new(names, "searched", costs);
-    spread_on(screen, at_once, size, job, finished)
-}
-
-fn spread_on<R: Send>(
-    screen: Screen<'_>,
-    at_once: usize,
-    size: impl Fn(usize) -> u64,
-    job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
-    finished: impl Fn(&R) -> String + Sync,
-) -> Vec<R> {
-    let mut order: Vec<usize> = (0..screen.names.len()).collect();
+    let mut order: Vec<usize> = (0..names.len()).collect();
     order.sort_by_key(|&at| std::cmp::Reverse(size(at)));
     let waiting = Mutex::new(order.into_iter());
     let next = |_| {
@@ -112,6 +88,20 @@ fn spread_on<R: Send>(
             .unwrap_or_else(PoisonError::into_inner)
             .next()
     };
+    spread_in_order(names, at_once, unit, next, job, finished)
+}
+
+/// Like [`spread_in_order`], but the overall progress weights each job by its cost. If all costs
+/// are zero, the jobs count equally.
+pub(super) fn spread_by_cost<R: Send>(
+    (names, costs): (&[&str], &[u64]),
+    at_once: usize,
+    next: impl Fn(usize) -> Option<usize> + Sync,
+    job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
+    finished: impl Fn(&R) -> String + Sync,
+) -> Vec<R> {
+    let costs = Some(costs).filter(|costs| costs.iter().any(|&cost| cost > 0));
+    let screen = Screen::new(names, "searched", costs);
     run_jobs(screen, at_once, next, job, finished)
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -207,16 +206,16 @@ impl Run {
     /// # Errors
     /// If the process cannot be started.
     pub fn start(&self, progress: impl Fn(u64)) -> std::io::Result<Ended> {
-        let ended = self.watch(progress, &AtomicBool::new(false), stall_limit())?;
+        let ended = self.watch(progress, &|| false, stall_limit())?;
         Ok(ended.ok_or(std::io::ErrorKind::Interrupted)?.0)
     }
 
     /// Like [`Run::start`], but also returns the source locations that the child reported. Returns
-    /// `None` if `stop` cancelled the run.
+    /// `None` if `stop` cancelled the run. `stop` is polled, and must stay true once it is true.
     pub(super) fn watch(
         &self,
         progress: impl Fn(u64),
-        stop: &AtomicBool,
+        stop: &dyn Fn() -> bool,
         limit: Duration,
     ) -> std::io::Result<Option<(Ended, Places)>> {
         let mut ended = self.watch_search(&progress, stop, limit)?;
@@ -239,10 +238,10 @@ impl Run {
     fn watch_search(
         &self,
         progress: &dyn Fn(u64),
-        stop: &AtomicBool,
+        stop: &dyn Fn() -> bool,
         limit: Duration,
     ) -> std::io::Result<Option<(Ended, Places)>> {
-        if stop.load(Ordering::Relaxed) {
+        if stop() {
             return Ok(None);
         }
         let start = Instant::now();
@@ -251,7 +250,7 @@ impl Run {
         let kill_after = limit.saturating_add(limit.min(GRACE));
         let (mut message, mut places, mut silent) = (None, Places::default(), Duration::ZERO);
         let [mut printed, mut errors] = [(); 2].map(|()| LastExecution::new(self.echoes));
-        while message.is_none() && silent <= kill_after && !stop.load(Ordering::Relaxed) {
+        while message.is_none() && silent <= kill_after && !stop() {
             stderr.try_iter().for_each(|line| errors.add(&line));
             match stdout.recv_timeout(TICK) {
                 Ok(line) => match serde_json::from_str(&line) {
@@ -277,7 +276,7 @@ impl Run {
             let _ = child.kill();
         }
         let status = child.wait()?;
-        if message.is_none() && stop.load(Ordering::Relaxed) {
+        if message.is_none() && stop() {
             return Ok(None);
         }
         std::iter::from_fn(|| stderr.recv_timeout(DRAIN).ok()).for_each(|line| errors.add(&line));

@@ -5,8 +5,6 @@
 //! search's atomicity, because it is documented. So a failure in the finer search only adds a
 //! caveat to the verdict, unless the user has made it fatal with `Check::strict`.
 
-use std::sync::atomic::AtomicBool;
-
 use super::{NO_PROGRESS, Outcome, Planned, pool};
 
 const BLOCKED: &str = "the finer search ends early, because a thread polls or blocks on std: wait \
@@ -19,7 +17,7 @@ impl Planned {
         &self,
         mut outcome: Outcome,
         progress: &dyn Fn(u64),
-        stop: &AtomicBool,
+        stop: &dyn Fn() -> bool,
     ) -> Option<Outcome> {
         let is_wanted = match self.finds {
             Some(_) => self.is_strict,
