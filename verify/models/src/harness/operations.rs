@@ -42,6 +42,15 @@ pub(super) fn begin(run: &Arc<Run>) {
     sync::set_operation_hook(Some(on_operation));
 }
 
+/// Runs `body` without recording its lock operations, so that a failure does not list them. Loom
+/// must not be exploring.
+pub(crate) fn unrecorded<R>(body: impl FnOnce() -> R) -> R {
+    sync::set_operation_hook(None);
+    let result = body();
+    sync::set_operation_hook(Some(on_operation));
+    result
+}
+
 /// The current execution.
 pub(super) fn current_run() -> Option<Arc<Run>> {
     RUN.with_borrow(Weak::upgrade)

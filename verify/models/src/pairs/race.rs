@@ -16,7 +16,7 @@ use crate::{checker, places};
 /// The name of a thread, and its code.
 pub(crate) type Racer = (&'static str, Box<dyn FnOnce() + Send>);
 
-const LIMIT: &str = "the search stops when each racing thread has ended or sleeps";
+pub(crate) const LIMIT: &str = "the search stops when each racing thread has ended or sleeps";
 
 struct Race {
     /// The threads that have neither ended nor slept.

@@ -1,0 +1,256 @@
+//! Chooses the pairs of inputs that race from a starting state.
+//!
+//! Each input first runs alone, which shows how it uses the lock. Two inputs that take the lock
+//! only once each need no race, because whichever begins also finishes first. The search therefore
+//! grows by itself where an edit splits a critical section:
+//!
+//! | an input that, when it runs alone, | races with |
+//! |---|---|
+//! | takes the lock again without I/O in between | every single input, and every sequence |
+//! | is a background thread's turn with I/O | the same, except sequences with a timeout |
+//! | is a membership change with a wait | sequences with a timeout |
+//! | is any other input with I/O | every single input |
+//! | is the turn of a thread without work | every single input that gives that thread work |
+//!
+//! A split may exist only on a rare path. So each input also runs alone in each *neighbour* of the
+//! state, which is one input away. A kind of input that is split only there races in the first few.
+
+use std::cell::{LazyCell, RefCell};
+use std::fmt;
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+
+use biglock::lock::sync;
+use loom::thread;
+
+use super::calls::Call;
+use super::contradictions::contradict;
+use super::inputs::{self, Input};
+use super::schedule::Usage;
+use super::states::Origin;
+use super::subject::Subject;
+use crate::checker;
+use crate::harness::{exhaust, locked};
+use crate::world::THREADS;
+
+/// How many splits of one kind of input race in the neighbours of a state. Without a limit, an edit
+/// on a common path would multiply the search by the number of neighbours.
+const NEIGHBOURS_PER_KIND: usize = 3;
+
+pub(super) struct Case {
+    pub(super) origin: Origin,
+    pub(super) inputs: [Input; 2],
+    /// Whether each input must appear atomic as a whole, rather than only each of its steps.
+    pub(super) is_atomic: bool,
+}
+
+impl Case {
+    fn new(origin: &Origin, a: &Input, b: &Input, is_atomic: bool) -> Case {
+        Case {
+            origin: origin.clone(),
+            inputs: [a.clone(), b.clone()],
+            is_atomic: is_atomic && !a.has_phases() && !b.has_phases(),
+        }
+    }
+
+    /// A new node in the starting state, which is about to get the two inputs.
+    pub(super) fn subject(&self) -> Arc<Subject> {
+        let subject = Subject::new(&self.origin);
+        subject.expect(&self.inputs);
+        subject
+    }
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (origin, [a, b]) = (&self.origin, &self.inputs);
+        write!(f, "Node 1 is {origin}. Input A is {a}. Input B is {b}")
+    }
+}
+
+type Cases = Rc<[Rc<Case>]>;
+
+/// The cases that start from `origin`. They are computed once for all their executions.
+pub(super) fn from(origin: Origin) -> Cases {
+    thread_local! {
+        static LATEST: RefCell<Option<(Origin, Cases)>> = const { RefCell::new(None) };
+    }
+    LATEST.with_borrow_mut(|latest| {
+        latest.take_if(|(other, _)| *other != origin);
+        let (_, cases) = latest.get_or_insert_with(|| {
+            let cases = plan_apart(origin.clone()).into_iter().map(Rc::new);
+            (origin, cases.collect())
+        });
+        cases.clone()
+    })
+}
+
+/// Calls `plan` on another thread, because all executions of a search must begin with the same lock
+/// operations.
+fn plan_apart(origin: Origin) -> Vec<Case> {
+    let thread = std::thread::Builder::new().name("trials".into());
+    let thread = thread.spawn(move || plan(&origin));
+    let ended = thread.expect("the system gives a thread").join();
+    ended.expect("each input runs alone")
+}
+
+/// Calls `body` in an execution of its own. A node's lock works only under loom, which limits the
+/// length of an execution.
+fn under_loom<T: Send + 'static>(body: impl FnOnce() -> T + Clone + Send + Sync + 'static) -> T {
+    let result = Arc::new(Mutex::new(None));
+    let there = result.clone();
+    let body = move || {
+        sync::begin_execution();
+        sync::set_parking(true);
+        checker::stop_exploring();
+        *locked(&there) = Some(body());
+    };
+    exhaust(None, move || checker::on_large_stack(body.clone()));
+    locked(&result).take().expect("loom runs one execution")
+}
+
+/// What an input does when it runs alone.
+#[derive(Clone)]
+struct Trial {
+    input: Input,
+    is_possible: bool,
+    usage: Usage,
+    /// The background threads that have work afterwards.
+    wakes: Vec<&'static str>,
+    changes_state: bool,
+}
+
+impl Trial {
+    fn run(origin: &Origin, input: Input) -> Trial {
+        let subject = Subject::new(origin);
+        let state = || subject.look(|node| (node.raft.clone(), node.now));
+        let before = state();
+        subject.expect(std::slice::from_ref(&input));
+        subject.schedule.record().threads[0] = Some(thread::current().id());
+        let was_given = subject.give(&input);
+        let usage = subject.schedule.record().usage[0];
+        Trial {
+            is_possible: was_given && usage.sections > 0,
+            usage,
+            wakes: Vec::from_iter(THREADS.into_iter().filter(|it| subject.has_work(it))),
+            changes_state: state() != before
+                || matches!(input, Input::Turn(_) | Input::Call(Call::Snapshot)),
+            input,
+        }
+    }
+
+    /// Runs each single input that is possible in `origin`.
+    fn of_singles(origin: &Origin) -> Vec<Trial> {
+        let origin = origin.clone();
+        under_loom(move || {
+            let singles = inputs::singles(&Subject::new(&origin)).into_iter();
+            let trials = singles.map(|input| Trial::run(&origin, input));
+            trials.filter(|trial| trial.is_possible).collect()
+        })
+    }
+
+    fn is_turn_with_io(&self) -> bool {
+        matches!(self.input, Input::Turn(_)) && self.has_io()
+    }
+
+    fn has_io(&self) -> bool {
+        self.usage.steps > 1 && !self.input.has_phases()
+    }
+
+    fn has_waited(&self) -> bool {
+        self.input.has_phases() && self.usage.steps > 1
+    }
+
+    fn is_split(&self) -> bool {
+        self.usage.sections > self.usage.steps
+    }
+}
+
+fn plan(origin: &Origin) -> Vec<Case> {
+    let singles = Trial::of_singles(origin);
+    let mut cases = in_state(origin, &singles);
+    cases.extend(in_neighbours(origin, &singles));
+    cases.retain(|case| can_coincide(&case.inputs));
+    cases
+}
+
+fn in_state(origin: &Origin, singles: &[Trial]) -> Vec<Case> {
+    let mut cases = Vec::new();
+    for (position, a) in singles.iter().enumerate() {
+        for b in &singles[position..] {
+            if [a, b].iter().any(|it| it.is_split() || it.has_io()) {
+                cases.push(Case::new(origin, &a.input, &b.input, true));
+            }
+        }
+        for turn in a.wakes.iter().map(|thread| Input::Turn(thread)) {
+            if singles.iter().all(|due| due.input != turn) {
+                cases.push(Case::new(origin, &turn, &a.input, true));
+            }
+        }
+    }
+    let sequences = LazyCell::new(|| sequences(origin, singles));
+    for single in singles
+        .iter()
+        .filter(|it| it.is_split() || it.is_turn_with_io() || it.has_waited())
+    {
+        for sequence in &*sequences {
+            // I/O that outlasts a timeout does change the outcome. For example, a node cannot win an
+            // election while its disk hangs.
+            let is_atomic = single.is_turn_with_io() && !sequence.has_timeout();
+            if single.is_split() || is_atomic || single.has_waited() && sequence.has_timeout() {
+                cases.push(Case::new(origin, &single.input, sequence, is_atomic));
+            }
+        }
+    }
+    cases
+}
+
+fn in_neighbours(origin: &Origin, singles: &[Trial]) -> Vec<Case> {
+    let (mut cases, mut raced) = (Vec::new(), Vec::new());
+    for step in singles.iter().filter(|trial| trial.changes_state) {
+        let neighbour = origin.after(&step.input);
+        let next = Trial::of_singles(&neighbour);
+        let sequences = LazyCell::new(|| sequences(&neighbour, &next));
+        for split in next.iter().filter(|trial| trial.is_split()) {
+            let is_alike = |it: &&Trial| it.is_split() && it.input.is_same_kind(&split.input);
+            let is_new = singles.iter().find(is_alike).is_none();
+            if is_new && raced.iter().filter(is_alike).count() < NEIGHBOURS_PER_KIND {
+                raced.push(split.clone());
+                let others = next.iter().map(|it| &it.input).chain(&*sequences);
+                cases.extend(others.map(|other| Case::new(&neighbour, &split.input, other, false)));
+            }
+        }
+    }
+    cases
+}
+
+/// The stories that can begin in this state, and each continuation that adds something.
+fn sequences(origin: &Origin, singles: &[Trial]) -> Vec<Input> {
+    let (origin, singles) = (origin.clone(), singles.to_vec());
+    under_loom(move || {
+        let mut all = Vec::new();
+        for single in singles.iter().filter(|trial| trial.changes_state) {
+            let mut lengths = vec![single.usage.sections];
+            for sequence in inputs::continuations(&single.input) {
+                let Trial { input, usage, .. } = Trial::run(&origin, sequence);
+                if !lengths.contains(&usage.sections) {
+                    lengths.push(usage.sections);
+                    all.push(input);
+                }
+            }
+            all.push(inputs::followed_by_clients(&single.input));
+        }
+        let stories = inputs::stories().map(|story| Trial::run(&origin, story));
+        all.extend(stories.filter(|it| it.is_possible).map(|it| it.input));
+        all
+    })
+}
+
+fn can_coincide([a, b]: &[Input; 2]) -> bool {
+    match (a.first(), b.first()) {
+        (Input::Deliver(a), Input::Deliver(b)) => !contradict(a, b),
+        // A node has only one thread of each kind, and a call has only one caller.
+        (a @ (Input::Turn(_) | Input::Resume), b) => a != b,
+        _ => true,
+    }
+}
