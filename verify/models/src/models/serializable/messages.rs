@@ -96,7 +96,8 @@ const FIRST_CHUNK_BYTES: usize = 16;
 /// peer's oldest and newest outstanding reply, and duplicates of the first and last arrival.
 pub(super) fn all(peers: &Peers, node: Look<'_>) -> Vec<Message> {
     let requests = peers.unanswered.iter();
-    let replies = Vec::from_iter(requests.filter_map(|request| peers.reply(node.raft, request)));
+    let replies =
+        Vec::from_iter(requests.filter_map(|request| peers.reply(node.raft.into(), request)));
     let mut all = Vec::new();
     for (kind, table) in KINDS {
         let is_of_kind = |message: &&Message| kind_of(&message.body) == *kind;
@@ -190,7 +191,8 @@ impl Mail {
             Winner | NewLeader | DivergentLeader | NewHeartbeat => builder.takeover(self),
             FirstChunk | LastChunk | WholeSnapshot | PrefixSnapshot => builder.snapshot(self),
         }?;
-        Some(addressed(node.raft, from, term, body)).filter(|message| peers.could_say(message))
+        Some(addressed(node.raft.into(), from, term, body))
+            .filter(|message| peers.could_say(message))
     }
 }
 
@@ -207,7 +209,7 @@ impl Builder<'_> {
         let raft = self.node.raft;
         let (term, next, last) = (raft.term(), Term(raft.term().0 + 1), raft.log().last());
         let vote = |last, handed_over| Body::RequestVote { last, handed_over };
-        let leader = self.peers.leader_of(raft).map(|(id, _)| id);
+        let leader = self.peers.leader_of(raft.into()).map(|(id, _)| id);
         match mail {
             PreVote => Some((RIVAL, term, Body::PreVote { attempt: 0, last })),
             Candidate(from) => Some((from, next, vote(last, false))),
@@ -263,7 +265,7 @@ impl Builder<'_> {
     /// An AppendEntries of the current leader.
     fn replication(&self, mail: Mail) -> Built {
         let raft = self.node.raft;
-        let (from, shared) = self.peers.leader_of(raft)?;
+        let (from, shared) = self.peers.leader_of(raft.into())?;
         let (term, commit) = (raft.term(), raft.commit());
         let (prev, payloads, commit) = match mail {
             Heartbeat => (shared, commands(0), commit),
@@ -287,7 +289,7 @@ impl Builder<'_> {
     /// The first AppendEntries of a leader that the other peers have elected.
     fn takeover(&self, mail: Mail) -> Built {
         let raft = self.node.raft;
-        let (last, previous) = (raft.log().last(), self.peers.leader_of(raft));
+        let (last, previous) = (raft.log().last(), self.peers.leader_of(raft.into()));
         let (mut from, mut term) = (FIRST_LEADER, Term(raft.term().0 + 1));
         if mail == Winner {
             (from, term) = (RIVAL, raft.term());
@@ -313,7 +315,7 @@ impl Builder<'_> {
 
     fn snapshot(&self, mail: Mail) -> Built {
         let (raft, term) = (self.node.raft, self.node.raft.term());
-        let (from, shared) = self.peers.leader_of(raft)?;
+        let (from, shared) = self.peers.leader_of(raft.into())?;
         let mut said = self.peers.said_in(term).rev();
         let previous = said.find_map(|message| match message.body.inner() {
             Body::InstallSnapshot { chunk, .. } => Some(chunk),

@@ -243,7 +243,10 @@ impl Stage {
         }
         let (last, handed_over) = (raft.log().last(), false);
         let request = Body::RequestVote { last, handed_over };
-        copy.receive(at, addressed(raft, RIVAL, Term(raft.term().0 + 1), request));
+        copy.receive(
+            at,
+            addressed(raft.into(), RIVAL, Term(raft.term().0 + 1), request),
+        );
         let protection = if copy.term() == raft.term() {
             "on"
         } else {

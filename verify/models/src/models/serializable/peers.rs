@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use biglock::raft::{
-    AppendResult, Body, Chunk, Conflict, ExpectedIdentity, HeartbeatRound, Introduction, Raft,
-    StorageId, VoteResult,
+    AppendResult, Body, Chunk, ClusterId, Conflict, ExpectedIdentity, HeartbeatRound, Introduction,
+    Raft, StorageId, VoteResult,
 };
 use biglock::{Message, NodeId, Position, Term};
 
@@ -33,9 +33,27 @@ pub(super) struct Peers {
     snapshot_lengths: BTreeMap<Position, u64>,
 }
 
+/// The part of node 1's state that replies depend on. A copy saves each reply a critical section.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Outline {
+    term: Term,
+    last: Position,
+    cluster: Option<ClusterId>,
+}
+
+impl From<&Raft> for Outline {
+    fn from(raft: &Raft) -> Outline {
+        Outline {
+            term: raft.term(),
+            last: raft.log().last(),
+            cluster: raft.cluster_id(),
+        }
+    }
+}
+
 /// Builds a message to node 1. As in a real cluster, it names the cluster once that has an ID.
-pub(super) fn addressed(raft: &Raft, from: NodeId, term: Term, mut body: Body) -> Message {
-    let (cluster, folder) = (raft.cluster_id(), None);
+pub(super) fn addressed(node: Outline, from: NodeId, term: Term, mut body: Body) -> Message {
+    let (cluster, folder) = (node.cluster, None);
     if cluster.is_some() && !matches!(body, Body::Introduction(_)) {
         let (to, request) = (ExpectedIdentity { cluster, folder }, Box::new(body));
         body = Body::Addressed { to, request };
@@ -94,10 +112,10 @@ impl Peers {
     }
 
     /// The peer that leads node 1's term, and the last entry that both are known to share.
-    pub(super) fn leader_of(&self, raft: &Raft) -> Option<(NodeId, Position)> {
-        let mut messages = self.said_in(raft.term());
+    pub(super) fn leader_of(&self, node: Outline) -> Option<(NodeId, Position)> {
+        let mut messages = self.said_in(node.term);
         let (id, inherited) = messages.find_map(|it| leader(it).zip(inherited(it)))?;
-        let last = Some(raft.log().last()).filter(|last| last.term == raft.term());
+        let last = Some(node.last).filter(|last| last.term == node.term);
         Some((id, last.unwrap_or(inherited)))
     }
 
@@ -116,7 +134,7 @@ impl Peers {
     }
 
     /// The reply of a cooperative peer to `request`, unless it needs none or cannot get one.
-    pub(super) fn reply(&self, raft: &Raft, request: &Message) -> Option<Message> {
+    pub(super) fn reply(&self, node: Outline, request: &Message) -> Option<Message> {
         let (peer, mut term, answer) = (request.to, request.term, VoteResult::Granted);
         let body = match *request.body.inner() {
             Body::PreVote { last, .. } | Body::RequestVote { last, .. }
@@ -142,9 +160,9 @@ impl Peers {
                 Body::AppendReply { beat, answer }
             }
             Body::InstallSnapshot { ref chunk, beat } => self.store_chunk(request, chunk, beat),
-            Body::TimeoutNow if raft.term() == term && self.leader_of(raft).is_none() => {
+            Body::TimeoutNow if node.term == term && self.leader_of(node).is_none() => {
                 term.0 += 1;
-                let (last, handed_over) = (raft.log().last(), true);
+                let (last, handed_over) = (node.last, true);
                 Body::RequestVote { last, handed_over }
             }
             Body::ReadIndex {
@@ -159,9 +177,9 @@ impl Peers {
                     asks: false,
                 })
             }
-            Body::ReadIndex { read } if raft.term() == term => {
+            Body::ReadIndex { read } if node.term == term => {
                 // Give each later read a higher index, so that mixing up two reads has an effect.
-                let (_, shared) = self.leader_of(raft)?;
+                let (_, shared) = self.leader_of(node)?;
                 let own_entry = shared.index + u64::from(shared.term < term);
                 let is_reply = |said: &&Message| said.body.name() == "ReadIndexReply";
                 let is_later = self.said_in(term).find(is_reply).is_some();
@@ -171,7 +189,7 @@ impl Peers {
             }
             _ => return None,
         };
-        Some(addressed(raft, peer, term, body)).filter(|reply| self.could_say(reply))
+        Some(addressed(node, peer, term, body)).filter(|reply| self.could_say(reply))
     }
 
     fn store_chunk(&self, request: &Message, chunk: &Chunk, beat: HeartbeatRound) -> Body {

@@ -13,7 +13,7 @@ use biglock::node::NodeState;
 use biglock::{Clock, Time};
 use loom::thread::{self, ThreadId};
 
-use super::peers::OWN;
+use super::peers::{OWN, Outline};
 use super::race::Race;
 use crate::harness::locked;
 use crate::history::{Event, View};
@@ -84,6 +84,7 @@ pub(super) struct Record {
     pub(super) due: Due,
     pub(super) leads: bool,
     pub(super) applied: u64,
+    pub(super) outline: Outline,
     progress: Progress,
     pub(super) timer: Timer,
     deadline: Option<Time>,
@@ -133,7 +134,7 @@ impl Record {
     fn leaves(&mut self, state: &NodeState, now: Time) {
         let raft = &state.raft;
         (self.due, self.leads) = (Due::of(state), raft.role().leading().is_some());
-        self.applied = raft.applied();
+        (self.applied, self.outline) = (raft.applied(), raft.into());
         let followers = raft.members().ids().filter_map(|id| raft.follower(id));
         let matched = followers.map(|follower| follower.matched).sum();
         let progress = [raft.log().last().index, raft.durable_log(), matched];

@@ -279,7 +279,9 @@ impl Subject {
 
     /// Delivers the reply to `request`. Returns false if there is none.
     pub(super) fn reply_to(&self, request: &Message) -> bool {
-        self.say(self.look(|node| self.fakes.peers().reply(node.raft, request)))
+        let node = self.schedule.record().outline;
+        let reply = self.fakes.peers().reply(node, request);
+        self.say(reply)
     }
 
     fn replies(&self, peer: NodeId) -> bool {
