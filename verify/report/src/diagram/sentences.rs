@@ -21,7 +21,11 @@ pub(super) struct Actor<'a> {
 /// - `{who}`: the thread or node that acted last;
 /// - `{node}`, `{section}`: the node and critical section in which it acted.
 #[rustfmt::skip]
-pub(super) const SENTENCES: [(&str, &str); 23] = [
+pub(super) const SENTENCES: [(&str, &str); 24] = [
+    (
+        "no serial order explains this race",
+        "no serial order of the two inputs has this outcome",
+    ),
     (
         "two leaders of term {}",
         "servers {right} and {left} both lead term {1}",

@@ -194,8 +194,8 @@ fn in_state(origin: &Origin, singles: &[Trial]) -> Vec<Case> {
         .filter(|it| it.is_split() || it.is_turn_with_io() || it.has_waited())
     {
         for sequence in &*sequences {
-            // I/O that outlasts a timeout does change the outcome. For example, a node cannot win an
-            // election while its disk hangs.
+            // I/O that outlasts a timeout does change the outcome. For example, a node cannot win
+            // an election while its disk hangs.
             let is_atomic = single.is_turn_with_io() && !sequence.has_timeout();
             if single.is_split() || is_atomic || single.has_waited() && sequence.has_timeout() {
                 cases.push(Case::new(origin, &single.input, sequence, is_atomic));
