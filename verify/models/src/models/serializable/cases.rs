@@ -46,10 +46,14 @@ pub(super) struct Case {
 
 impl Case {
     fn new(origin: &Origin, a: &Input, b: &Input, is_atomic: bool) -> Case {
+        // I/O that outlasts a timeout does change the outcome. For example, a node cannot win an
+        // election while its disk hangs.
+        let is_exempt =
+            |it: &Input| it.has_phases() || it.has_timeout() || origin.exposes_io_of(it);
         Case {
             origin: origin.clone(),
             inputs: [a.clone(), b.clone()],
-            is_atomic: is_atomic && !a.has_phases() && !b.has_phases(),
+            is_atomic: is_atomic && !is_exempt(a) && !is_exempt(b),
         }
     }
 
@@ -194,8 +198,6 @@ fn in_state(origin: &Origin, singles: &[Trial]) -> Vec<Case> {
         .filter(|it| it.is_split() || it.is_turn_with_io() || it.has_waited())
     {
         for sequence in &*sequences {
-            // I/O that outlasts a timeout does change the outcome. For example, a node cannot win
-            // an election while its disk hangs.
             let is_atomic = single.is_turn_with_io() && !sequence.has_timeout();
             if single.is_split() || is_atomic || single.has_waited() && sequence.has_timeout() {
                 cases.push(Case::new(origin, &single.input, sequence, is_atomic));

@@ -138,9 +138,12 @@ impl Input {
         matches!(self, Resume) || matches!(self, Call(call) if call.has_steps())
     }
 
-    /// Whether this is a sequence in which an election timeout passes.
+    /// Whether an election timeout passes during this input.
     pub(super) fn has_timeout(&self) -> bool {
-        matches!(self, Sequence(inputs) if inputs.contains(&Wait(TIMEOUT)))
+        match self {
+            Sequence(inputs) => inputs.contains(&Wait(TIMEOUT)),
+            single => *single == Wait(TIMEOUT),
+        }
     }
 
     /// Whether this input appends, writes or acknowledges entries.

@@ -258,6 +258,18 @@ impl Origin {
         self.last.iter().for_each(|input| _ = give(input));
     }
 
+    /// Whether the end of this input's I/O has an effect of its own, so that the input as a whole
+    /// cannot appear atomic.
+    pub(super) fn exposes_io_of(&self, input: &Input) -> bool {
+        match self.setup {
+            // Entries count against the limit until the state machine has returned.
+            LowLimits => *input == Turn("apply"),
+            // A caller appends its entry and writes it, and the end of that write commits it.
+            InMemory => self.state.name == SOLE_VOTER.name && matches!(input, Call(_)),
+            _ => false,
+        }
+    }
+
     pub(super) fn after(&self, input: &Input) -> Origin {
         let last = Some(input.clone());
         Origin { last, ..*self }
