@@ -13,7 +13,8 @@
 //! | is the turn of a thread without work | every single input that gives that thread work |
 //!
 //! A split may exist only on a rare path. So each input also runs alone in each *neighbour* of the
-//! state, which is one input away. A kind of input that is split only there races in the first few.
+//! state, which is one input away. If a kind of input is split in neighbours but not in the state
+//! itself, its first `NEIGHBOURS_PER_KIND` occurrences race.
 
 use std::cell::{LazyCell, RefCell};
 use std::fmt;

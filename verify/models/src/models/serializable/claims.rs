@@ -1,7 +1,7 @@
 //! Checks during a race that the node claims no more than its disk and its peers have done.
 //!
-//! A comparison of outcomes can miss such a claim, because it often comes true a moment later. It
-//! does harm only if a node crashes in between.
+//! A comparison of outcomes can miss such a claim, because it often comes true a moment later.
+//! The claim still does harm if a node crashes in between.
 
 use biglock::raft::{AppendResult, Body, Raft, VoteResult};
 use biglock::{HardState, Message, NodeId, Stored};

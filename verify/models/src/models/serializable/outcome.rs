@@ -11,7 +11,8 @@
 //! | messages that only the serial order sends | the network may lose them anyway |
 //! | the order and batching of messages | likewise, no peer can rely on them |
 //! | ReadIndex requests, and refusals that cause a retry | they promise nothing |
-//! | a leader's next indexes, windows and round numbers | they only affect retransmission |
+//! | a leader's next indexes and windows | they only affect retransmission |
+//! | the numbers of heartbeat rounds | the results of reads show their effect |
 //! | random timeouts and the IDs of pre-votes | each critical section may draw a random number |
 //! | metrics, log output and the timers that detect hangs | they depend on the timing of threads |
 //! | all state of a stopped node | like a crash, a stop may cut an input short |

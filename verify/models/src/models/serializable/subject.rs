@@ -243,8 +243,8 @@ impl Subject {
 
     /// Gives the node each of `inputs` that is possible, and returns whether the first one was.
     fn give_all(&self, inputs: &[Input]) -> bool {
-        // The other input sends after releasing the lock, so it is open whether its messages have
-        // left yet. Keep them in the network, so that the sequence does not depend on that.
+        // The other input sends after releasing the lock, so its messages may not have left yet.
+        // Hold them all back, so that the sequence gets the same replies either way.
         let others = take(&mut self.fakes.peers().unanswered);
         let possible = Vec::from_iter(inputs.iter().map(|input| self.give(input)));
         self.fakes.peers().unanswered.extend(others);
