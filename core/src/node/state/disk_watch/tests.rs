@@ -52,6 +52,28 @@ fn a_slow_disk_is_logged_once_however_rare_its_writes_are() {
     }
 }
 
+/// The `biglock` binary prints all of these events, so the watch itself must keep them rare.
+#[test]
+fn a_flapping_disk_logs_little_and_never_ends_on_a_false_all_clear() {
+    const STEPS: [(u64, u64); 5] = [(1, 0), (1, 3000), (150, 0), (1100, 0), (1100, 3000)];
+    const LENGTH: u32 = 7;
+    for sequence in 0..STEPS.len().pow(LENGTH) {
+        let (mut disk, mut log) = (Disk::default(), Vec::new());
+        for place in 0..LENGTH {
+            let (write, pause) = STEPS[sequence / STEPS.len().pow(place) % STEPS.len()];
+            log.extend(disk.writes(&[write], pause));
+            let is_healthy = disk.watch.condition == DiskCondition::Healthy;
+            assert_eq!(matches!(log.last(), None | Some(Recovered)), is_healthy);
+            let periods = disk.now.since(Time::ZERO).as_secs() / RECOVERY_TIME.as_secs();
+            assert!(log.len() as u64 <= 3 * periods + 2, "{log:?}");
+        }
+        disk.watch.write_begins(disk.now, 0);
+        disk.pass(60_000);
+        log.extend(disk.watch.take_events());
+        assert_eq!(log.last(), Some(&Hangs(HUNG)), "sequence {sequence}");
+    }
+}
+
 #[test]
 fn a_disk_that_hangs_again_and_again_is_logged_once() {
     let mut disk = Disk::default();

@@ -17,7 +17,24 @@ const BURST: u64 = 10;
 /// The length of the rate-limiting window.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// A tracing filter that rate-limits warnings per call site, and passes all other events.
+/// The targets that log both the start and the end of a problem. Their warnings are never
+/// suppressed, because the log could then end on a false all-clear, or lack a warning against a
+/// restart. The library keeps them rare by logging changes of state: for example, a disk recovers
+/// at most once in three seconds, and lost files are checked once a second.
+///
+/// Failed host name lookups stay limited, because they can recur every 50 ms. They have no
+/// all-clear: the info message "resolved the host name" only reports a new address.
+const UNLIMITED: [&str; 4] = [
+    "biglock::disk",
+    "biglock::apply",
+    // These two log the end at the info level: a removed node has been added again, or a new key
+    // file is in use.
+    "biglock::node",
+    "biglock_udp::authentication::keys",
+];
+
+/// A tracing filter that rate-limits warnings per call site, except those of the [`UNLIMITED`]
+/// targets. It passes all other events.
 pub struct WarningLimit {
     clock: Clock,
     /// The current window of each call site, keyed by tracing's event name (the file and line).
@@ -53,15 +70,17 @@ impl WarningLimit {
     }
 }
 
-fn is_warning(metadata: &Metadata<'_>) -> bool {
-    metadata.is_event() && *metadata.level() == Level::WARN
+fn is_limited(metadata: &Metadata<'_>) -> bool {
+    metadata.is_event()
+        && *metadata.level() == Level::WARN
+        && !UNLIMITED.contains(&metadata.target())
 }
 
 // The filtering is done in `enabled` rather than `event_enabled`. When `event_enabled` rejects an
 // event, tracing-subscriber's registry also drops the following event.
 impl<S> Filter<S> for WarningLimit {
     fn enabled(&self, metadata: &Metadata<'_>, _: &Context<'_, S>) -> bool {
-        if !is_warning(metadata) {
+        if !is_limited(metadata) {
             return true;
         }
         let mut periods = self.periods.lock().unwrap_or_else(PoisonError::into_inner);
@@ -76,7 +95,7 @@ impl<S> Filter<S> for WarningLimit {
     }
 
     fn callsite_enabled(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if is_warning(metadata) {
+        if is_limited(metadata) {
             Interest::sometimes()
         } else {
             Interest::always()
@@ -121,6 +140,46 @@ mod tests {
             [Level::WARN, Level::INFO].map(count),
             [2 * BURST, 3 * BURST]
         );
+    }
+
+    /// For each source of all-clears, a function that logs a problem (`true`) or its end. The
+    /// targets, the levels and the sharing of call sites are those of the library.
+    const SOURCES: [fn(bool); 5] = {
+        macro_rules! ends_with_info {
+            ($target:literal) => {
+                |is_problem| match is_problem {
+                    true => tracing::warn!(target: $target, "a problem"),
+                    false => tracing::info!(target: $target, "its end"),
+                }
+            };
+        }
+        [
+            |is_problem| tracing::warn!(target: "biglock::disk", is_problem, "disk health"),
+            |is_problem| tracing::warn!(target: "biglock::disk", is_problem, "lost files"),
+            |is_problem| tracing::warn!(target: "biglock::apply", is_problem),
+            ends_with_info!("biglock::node"),
+            ends_with_info!("biglock_udp::authentication::keys"),
+        ]
+    };
+
+    /// Any line may be the last one, so none may be missing. The clock stands still, which is the
+    /// worst case for a rate limit.
+    #[test]
+    fn no_sequence_of_problems_hides_a_problem_or_its_end() {
+        for seed in 0..20 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let (sender, levels) = crossbeam_channel::unbounded();
+            let mut limit = WarningLimit::new();
+            limit.clock = Clock::manual();
+            let layer = Levels(sender).with_filter(LevelFilter::INFO.and(limit));
+            let _guard = tracing_subscriber::registry().with(layer).set_default();
+            for step in 0..500 {
+                let source = random.usize(..SOURCES.len());
+                SOURCES[source](random.bool());
+                let printed = levels.try_iter().count();
+                assert_eq!(printed, 1, "seed {seed}, step {step}, source {source}");
+            }
+        }
     }
 
     #[test]
