@@ -297,7 +297,9 @@ impl Statistics {
 fn histogram(times: impl Iterator<Item = f64>) -> Option<Histogram<u32>> {
     let mut histogram = Histogram::new(4).expect("four digits are in its range");
     for ms in times {
-        histogram.saturating_record((ms * 10.0).round() as u64);
+        // Unlike `saturating_record`, `record` enlarges the histogram to fit the value.
+        let recorded = histogram.record((ms * 10.0).round() as u64);
+        recorded.expect("the histogram can grow to fit any u64");
     }
     (!histogram.is_empty()).then_some(histogram)
 }

@@ -46,6 +46,22 @@ fn statistics_are_exact_and_by_nearest_rank() {
 }
 
 #[test]
+fn a_failover_of_any_length_is_reported_to_four_digits() {
+    for ms in [3_276, 3_277, 7_001, 30_001, 3_600_000] {
+        let summary = summary(&[150, ms]);
+        let lines = summary.histogram(80);
+        let (from, rest) = lines.last().unwrap().trim().split_once('-').unwrap();
+        let (to, bar) = rest.split_once(" ms").unwrap();
+        let range = from.parse::<u64>().unwrap()..to.parse().unwrap();
+        assert!(range.contains(&ms) && bar.ends_with(" 1"), "{lines:#?}");
+
+        let Statistics { min, max, .. } = summary.failover_ms.unwrap();
+        assert_eq!(min, 150.0);
+        assert!((max / ms as f64 - 1.0).abs() < 1e-4, "{ms} ms as {max}");
+    }
+}
+
+#[test]
 fn a_failover_is_the_sum_of_its_parts() {
     let (took, noticed) = (
         Duration::from_micros(200_160),
