@@ -188,14 +188,22 @@ impl Raft {
         }
         let known = self.ext.identities.introduced.get(&from);
         let is_new = known.is_none();
-        let recent = known.filter(|known| at.now < known.at + self.settings.operation_timeout());
+        let is_recent = |known: &Introduced| at.now < known.at + self.settings.operation_timeout();
+        let recent = known.filter(|known| is_recent(known));
         let introduced = Introduced {
             theirs,
             at: at.now,
             since: recent.map_or(at.now, |known| known.since),
         };
         match self.ext.identities.mismatch(from, &theirs) {
-            Some(_) if is_new && self.ext.identities.introduced.len() >= MAX_MEMBERS => {}
+            Some(_) if is_new && self.ext.identities.introduced.len() >= MAX_MEMBERS => {
+                // The table is full, so the peer can only take the place of one that went silent.
+                let all = &mut self.ext.identities.introduced;
+                if let Some((&silent, _)) = all.iter().find(|(_, known)| !is_recent(known)) {
+                    all.remove(&silent);
+                    all.insert(from, introduced);
+                }
+            }
             Some(_) => drop(self.ext.identities.introduced.insert(from, introduced)),
             None => drop(self.ext.identities.introduced.remove(&from)),
         }
