@@ -243,6 +243,9 @@ fn status_prints_the_state_of_a_node() {
         Some(&Value::Null)
     );
     assert_eq!(report["refuses"], Value::Array(Vec::new()));
+    for omitted_while_zero in ["unauthenticated", "replayed"] {
+        assert!(!json.stdout.contains(omitted_while_zero), "{json:?}");
+    }
 
     let metrics = status(&[&addr, "--cluster=9", "--metrics"]);
     metrics.succeeded();
@@ -250,6 +253,8 @@ fn status_prints_the_state_of_a_node() {
         "# TYPE biglock_elections_won_total counter\nbiglock_elections_won_total{node=\"1\"} 1\n",
         "\nbiglock_commit_seconds{node=\"1\",quantile=\"0.5\"} ",
         "\nbiglock_udp_status_requests_total{node=\"1\"} 5\n",
+        "\nbiglock_udp_unauthenticated_total{node=\"1\"} 0\n",
+        "\nbiglock_udp_replayed_total{node=\"1\"} 0\n",
     ] {
         assert!(
             metrics.stdout.contains(line),

@@ -64,7 +64,12 @@ pub fn page(report: &Report, details: &Details) -> anyhow::Result<String> {
         page.add("biglock_commit_seconds", help, MetricKind::Gauge, quantiles);
     }
     // Enumerate the transport counters through serde, so that new ones are exported automatically.
-    if let Value::Object(counters) = serde_json::to_value(report.counters)? {
+    if let Value::Object(mut counters) = serde_json::to_value(report.counters)? {
+        // Serialization omits these two while they are 0, but Prometheus needs that sample to see
+        // their first increase.
+        for name in ["unauthenticated", "replayed"] {
+            counters.entry(name).or_insert(0.into());
+        }
         for (name, count) in counters {
             let help = format!("The counter `{name}` of the UDP transport.");
             let name = format!("biglock_udp_{name}_total");
