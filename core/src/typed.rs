@@ -52,9 +52,13 @@
 //! **Only the last variants of an enum may have `#[serde(skip)]` or `skip_deserializing`.** serde
 //! counts a skipped variant when it encodes but not when it decodes, so each later variant would
 //! decode as its successor. [`encode`] rejects such a command, and such a state stops the node at
-//! its next snapshot. Remove the attribute, and leave the variant in its place. Replies, queries
-//! and answers are not checked, and the check misses enums with separate names for serializing and
-//! deserializing.
+//! its next snapshot. **Read "Repair a skipped variant" in `docs/state-machines.md` before you edit
+//! such an enum.** The repair depends on its history, and a wrong edit silently changes stored
+//! values.
+//!
+//! The check does not cover replies, queries and answers, or stored data that a node replays or
+//! restores. It can also miss an enum that has separate names for serializing and deserializing,
+//! shares its name with another enum in the value, or is normalised while it is decoded.
 //!
 //! A node skips an entry that does not decode as a command: the state stays as it is, the node logs
 //! a warning, and the caller gets [`TypedError::Undecodable`]. All nodes with the same command type

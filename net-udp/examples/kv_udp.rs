@@ -108,14 +108,13 @@ mod tests {
 
     use super::*;
 
-    /// Asserts that bytes of an earlier version still decode to this value.
+    /// Asserts that the bytes of an earlier version, and those of this one, decode to this value.
     #[track_caller]
     fn decodes<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8], value: T) {
-        let (read, written) = (
-            codec::decode_within::<T, 65536>(bytes),
-            codec::encode(&value),
-        );
-        assert_eq!(read, Ok(value), "this version writes {written:?}");
+        let (read, written) = (codec::decode_within::<T, 65536>, codec::encode(&value));
+        let expected = Ok(value);
+        assert_eq!(read(bytes), expected, "this version writes {written:?}");
+        assert_eq!(read(&written), expected, "the type misreads its own bytes");
     }
 
     /// Logs, snapshots and running clients have these bytes, so never change them. For a new line,
@@ -131,5 +130,18 @@ mod tests {
             0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 3, 65, 100, 97, 0, 0, 0, 0, 0, 0, 0, 2,
         ];
         decodes(&state, Votes([(ada(), 2)].into()));
+    }
+
+    #[test]
+    #[should_panic(expected = "misreads its own bytes")]
+    fn an_inserted_variant_is_caught_even_if_it_is_skipped() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        enum Reply {
+            #[serde(skip)]
+            _Pending,
+            Refused,
+            Accepted,
+        }
+        decodes(&[0, 0, 0, 0], Reply::Refused);
     }
 }

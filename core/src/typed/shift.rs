@@ -28,12 +28,14 @@ use self::readings::{Reading, readings_of};
 use super::walk::{Observer, Variant, Walk, Walked};
 use crate::lock::catch_panic;
 
-/// A variant that is proven to decode as another.
+/// A variant that is proven to decode as another. The message suggests no edit, because the node
+/// cannot know whether the stored data counts the skipped variant.
 #[derive(Debug, Error)]
 #[error(
-    "`{}::{}` would decode as a later variant, because serde miscounts skipped variants. Remove \
-     `skip` and `skip_deserializing` from the variants of that enum; their fields may be skipped \
-     instead. Do not move or delete a variant, or stored data will be misread",
+    "`{}::{}` would decode as a later variant, because serde miscounts skipped variants. The \
+     repair depends on the history of that enum, and a wrong edit silently changes stored values. \
+     Keep all data, and read \"Repair a skipped variant\" in Biglock's docs/state-machines.md \
+     before you edit the enum or restart a node",
     .0.enum_name,
     .0.name
 )]
@@ -74,6 +76,8 @@ fn prove(before: &Counts, after: &Counts, read: &dyn Fn() -> Vec<Reading>) -> Op
     let mut readings = read();
     // Two enums can have the same name, so one's reading could be blamed on the other's variant.
     // Rule out the variants that were always read correctly, and the readings that fit any variant.
+    // This misses a real shift if the value also contains a variant of the other enum that has the
+    // index that was written and the name that was read.
     suspects.retain(|&variant| {
         let correct = readings.iter().filter(|reading| reading.fits(variant));
         correct.map(|reading| reading.count).sum::<usize>() < before.count(variant)
