@@ -212,12 +212,12 @@ impl fmt::Display for OtherMembers {
             Some(began) if began.is_empty() => "To restart this node, configure it to join again",
             // Returning to the first list is not always safe. The edit may have corrected a short
             // list, or other nodes may have bootstrapped a second cluster from the edited one.
+            // But the configuration may also just be outdated, and only the operator can tell.
             Some(_) if *has_promised => {
-                "Keep this storage, and first compare the members of all nodes. If others were \
-                 first started with a different list, two leaders are possible: if those nodes \
-                 serve your data, leave this one stopped and replace it, and otherwise stop them \
-                 for good. To restart this node, configure the members it first started with; the \
-                 log has all later changes"
+                "Keep this storage, and first compare the members of all nodes, as \"Member lists \
+                 that differ\" in Biglock's docs/recovery.md describes: if the initial members had \
+                 different lists, two leaders are possible. To restart this node, configure the \
+                 members it first started with"
             }
             Some(_) => {
                 "If the other nodes have this node's first list, configure the members it first \
@@ -225,6 +225,12 @@ impl fmt::Display for OtherMembers {
             }
             None => "To restart this node, configure the members that its log names",
         })?;
+        if let (Some(began), Some(now)) = (began, now)
+            && !began.is_empty()
+            && !began.ids().eq(now.ids())
+        {
+            f.write_str(", or those that its log names")?;
+        }
         f.write_str(if *has_promised {
             ". To add a node, start it as joining, and use a new storage and an ID that no node of \
              this cluster has had"

@@ -138,6 +138,32 @@ fn the_current_members_are_accepted() {
     assert_eq!(founders, Some(Members::voting([1, 2, 3].map(NodeId))));
 }
 
+/// The node cannot tell an outdated configuration from initial lists that differ. In the first
+/// case, stopping the other nodes would cost a healthy cluster its majority.
+#[test]
+fn a_refusal_names_the_accepted_lists_and_leaves_the_rest_to_the_manual() {
+    for has_grown in [false, true] {
+        let disk = SharedStorage::default();
+        start(&disk, Config::new(1, [1, 2])).expect("a new one");
+        vote(&disk);
+        if has_grown {
+            log(&disk, [(1, true), (2, true), (3, true)]);
+        }
+        let why = start(&disk, Config::new(1, [1, 2, 3, 4])).expect_err("it has other members");
+        for words in [
+            "compare the members of all nodes",
+            "two leaders",
+            "\"Member lists that differ\"",
+            "configure the members it first started with",
+        ] {
+            assert!(why.contains(words), "{why}");
+        }
+        assert!(!why.contains("stop them"), "{why}");
+        assert_eq!(why.contains("those that its log names"), has_grown, "{why}");
+        assert_eq!(start(&disk, Config::new(1, [1, 2, 3])).is_ok(), has_grown);
+    }
+}
+
 /// A storage that its cluster has registered.
 struct Bound(SharedStorage);
 

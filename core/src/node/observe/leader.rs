@@ -163,10 +163,10 @@ fn write_remedy(f: &mut fmt::Formatter<'_>, all: &BTreeMap<NodeId, Mismatch>) ->
              serve your data, {replace}"
         )?;
     } else if any(Mismatch::NoMember) {
-        write!(
-            f,
-            "If this is an initial member, look for a warning about the member lists on the other \
-             nodes. Otherwise, if they serve your data, {join}"
+        // The node may have been removed, started without `--join`, or omitted from other lists.
+        f.write_str(
+            "Compare the members of all nodes, and follow \"Member lists that differ\" in \
+             Biglock's docs/recovery.md",
         )?;
     } else if any(Mismatch::OtherCluster) {
         // An initial member that has never run has no predecessor, so it keeps its ID. The new

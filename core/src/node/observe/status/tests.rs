@@ -83,7 +83,7 @@ fn a_mismatch_has_a_remedy_that_works() {
         ),
         (
             Mismatch::NoMember,
-            "if they serve your data, start a joining node with a new ID",
+            "Compare the members of all nodes, and follow \"Member lists that differ\"",
         ),
         (Mismatch::OtherCluster, "Check the addresses of the nodes"),
         (Mismatch::OtherFolder, "Start those nodes with the data"),
@@ -95,6 +95,7 @@ fn a_mismatch_has_a_remedy_that_works() {
         }
         assert!(!text.contains("empty"), "{text}");
         let is_peer_at_fault = matches!(why, Mismatch::OtherFolder | Mismatch::OtherLost);
-        assert_eq!(text.contains("a new ID"), !is_peer_at_fault, "{text}");
+        let offers_new_node = !is_peer_at_fault && why != Mismatch::NoMember;
+        assert_eq!(text.contains("a new ID"), offers_new_node, "{text}");
     }
 }
