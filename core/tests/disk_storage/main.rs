@@ -1,6 +1,7 @@
 //! `DiskStorage`: what it keeps, and what it refuses to open.
 
 mod backup;
+mod cleanup_job;
 mod cluster;
 mod contents;
 mod contract;

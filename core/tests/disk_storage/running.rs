@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
 use biglock::{Change, Clock, Config, LocalNetwork, Node, NodeId, Outside, Stopped, Storage};
-use biglock_doubles::data_folder::open;
+use biglock_doubles::data_folder::{WRITES, open};
 use biglock_doubles::manual_time::tick;
 use biglock_doubles::watchdog::start_node;
 
@@ -145,7 +145,7 @@ fn an_idle_node_stops_if_its_folder_is_deleted() {
 
 #[test]
 #[cfg_attr(not(unix), ignore = "needs a Unix")]
-fn only_the_loss_of_what_a_start_needs_fails_the_check() {
+fn the_check_fails_only_if_another_process_could_use_the_directory() {
     let moves = |data: &Path| fs::rename(data, data.with_file_name("moved")).unwrap();
     let replaces = |data: &Path| {
         moves(data);
@@ -163,12 +163,8 @@ fn only_the_loss_of_what_a_start_needs_fails_the_check() {
     };
     check(&moves).unwrap_err();
     check(&replaces).unwrap_err();
-    assert!(
-        check(&deletes(FILE))
-            .unwrap_err()
-            .to_string()
-            .contains(FILE)
-    );
+    check(&deletes(WRITES)).unwrap_err();
+    check(&deletes(FILE)).unwrap();
     check(&deletes("lock")).unwrap();
 }
 
@@ -244,7 +240,7 @@ fn new_folders_and_files_are_private_and_existing_ones_stay() {
         assert_eq!(mode(&path), 0o600, "{}", path.display());
     }
 
-    let numbers = data.join(biglock_doubles::data_folder::WRITES);
+    let numbers = data.join(WRITES);
     set_mode(&data, 0o750).unwrap();
     set_mode(&numbers, 0o640).unwrap();
     biglock::DiskStorage::open(&data, 1).unwrap();

@@ -188,6 +188,10 @@ struct Disk {
     capacity: Option<usize>,
     /// The files that are open, once for each handle.
     open: Vec<usize>,
+    /// The directory counts as in place only while a file has this name.
+    anchor: Option<&'static str>,
+    /// How many more renames find their file. `None` means all.
+    renames: Option<usize>,
 }
 
 impl Disk {
@@ -288,6 +292,21 @@ impl FakeDisk {
     /// Lets `syncs` more fsyncs succeed, and fails all later ones. `None` makes fsyncs work again.
     pub fn fail_after(&self, syncs: Option<usize>) {
         self.disk().syncs = syncs;
+    }
+
+    /// From now on, the directory counts as deleted or replaced if it has no file with this name.
+    pub fn recognize_by(&self, name: &'static str) {
+        self.disk().anchor = Some(name);
+    }
+
+    /// Lets `renames` more renames succeed, and deletes the file of the next one just before it.
+    pub fn delete_before_rename(&self, renames: usize) {
+        self.disk().renames = Some(renames);
+    }
+
+    /// Whether the deletion that `delete_before_rename` has planned is still to come.
+    pub fn awaits_rename(&self) -> bool {
+        self.disk().renames.is_some()
     }
 
     /// From now on the disk has this many free bytes. `None` removes the limit.
@@ -401,8 +420,19 @@ impl Folder for FakeDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let renames = self.disk().renames.take();
+        match renames {
+            Some(0) => self.remove(from)?,
+            Some(left) => self.delete_before_rename(left - 1),
+            None => {}
+        }
         let file = self.file(from).ok_or(io::ErrorKind::NotFound)?;
         self.rename_or_remove(from, Change::Rename(from.into(), to.into(), file))
+    }
+
+    fn is_in_place(&self) -> bool {
+        let anchor = self.disk().anchor;
+        anchor.is_none_or(|name| self.file(name).is_some())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {

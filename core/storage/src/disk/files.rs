@@ -83,6 +83,24 @@ pub trait Folder: Send + Sync + fmt::Debug {
     }
 }
 
+pub(super) fn is_missing(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::NotFound
+}
+
+/// Whether `error` means that another program has deleted a file, and that the storage may write it
+/// again. It may not if the directory is gone too, because another process could own the path.
+pub(super) fn may_recreate(folder: &dyn Folder, error: &io::Error) -> bool {
+    is_missing(error) && folder.is_in_place()
+}
+
+/// Passes on the result of renaming or deleting an obsolete file, which may be gone already.
+pub(super) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if is_missing(&error) => Ok(()),
+        result => result,
+    }
+}
+
 impl File for fs::File {
     fn sync(&mut self) -> io::Result<()> {
         self.sync_data()

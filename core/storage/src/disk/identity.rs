@@ -24,7 +24,7 @@ use biglock_base::codec;
 use biglock_raft::{Identity, NodeId, StorageId};
 
 use super::error::{REPLACE, refused, unreadable, unwritable};
-use super::files::Folder;
+use super::files::{Folder, may_recreate};
 use super::log::record::checksum_of;
 use super::shared::Shared;
 use crate::StorageError;
@@ -132,7 +132,10 @@ fn repeat_failed_write(shared: &Shared, node: NodeId, identity: &Identity) -> io
 
 /// Replaces the identity, and returns when it is durable.
 pub(super) fn write(shared: &Shared, node: NodeId, identity: &Identity) -> io::Result<()> {
-    replace(shared, node, identity)?
+    match replace(shared, node, identity) {
+        Err(error) if may_recreate(&*shared.folder, &error) => replace(shared, node, identity)?,
+        replaced => replaced?,
+    }
 }
 
 /// Writes and fsyncs a new file, and renames it. The old file stays intact if this fails. The inner

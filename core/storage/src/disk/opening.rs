@@ -15,7 +15,7 @@ use super::log::recovery::{self, Recovered};
 use super::log::segment::{self, Segment};
 use super::log::state::State;
 use super::log::write_numbers::{self, LastWrites, WriteNumbers};
-use super::lost_files::ActiveLog;
+use super::lost_files::{IdentityFile, NeededSegment};
 use super::shared::Shared;
 use super::sizes::Sizes;
 use super::snapshot::format;
@@ -156,11 +156,15 @@ impl DiskStorage {
         segments.retain(|first| *first < segment.first);
         segments.push(segment.first);
         delete_leftovers(&shared, &mut segments, &index, state.now.snapshot);
-        let (active, snapshot) = (ActiveLog::of(&segment), state.now.snapshot);
+        let (active, snapshot) = (NeededSegment::active(&segment), state.now.snapshot);
         shared.enter("set the index", |state| {
-            state.index = index;
-            state.watch.set_log(active);
+            for first in &segments[..segments.len() - 1] {
+                state.watch.set_segment(NeededSegment::older(*first));
+            }
+            state.watch.set_segment(active);
             state.watch.set_snapshot(snapshot);
+            state.watch.forget_covered_segments(&index);
+            state.index = index;
         });
         Ok(DiskStorage {
             snapshots: Snapshots::new(&shared),
@@ -173,6 +177,7 @@ impl DiskStorage {
             found: Some(found),
             dropped,
             identity: None,
+            identity_file: IdentityFile::Unused,
             failed: false,
             thread: None,
             _locks: Vec::new(),

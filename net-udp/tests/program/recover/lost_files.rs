@@ -93,3 +93,8 @@ fn the_data_survives_emptied_logs_on_all_members() {
 fn the_data_survives_deleted_snapshots_on_all_members() {
     assert_the_advice_saves_the_data("snapshot-", |path| fs::remove_file(path).expect("a file"));
 }
+
+#[test]
+fn the_data_survives_deleted_logs_on_all_members() {
+    assert_the_advice_saves_the_data("log-", |path| fs::remove_file(path).expect("a file"));
+}

@@ -9,6 +9,7 @@
 mod beside;
 mod faults;
 mod folder;
+mod lost_files;
 mod races;
 mod reference;
 mod subject;
@@ -195,7 +196,15 @@ pub const MODELS: &[Model] = &[
         property: "a file that the storage itself replaces is not taken for a lost one",
         threads: 2,
         goals: &["the files are there", "a segment is freed"],
-        body: races::presence,
+        body: lost_files::presence,
+        ..STORAGE
+    },
+    Model {
+        name: "storage-all-clear",
+        property: "a warning of a lost file ends only when a restart would find all data",
+        threads: 2,
+        goals: &["the warning stays", "the all-clear is given"],
+        body: lost_files::all_clear,
         ..STORAGE
     },
 ];

@@ -1,4 +1,4 @@
-//! Deletes, truncates and extends large files in small steps.
+//! Deletes, truncates, extends and copies large files in small steps.
 //!
 //! A file system can take longer than an election timeout to free a gigabyte, and log fsyncs stall
 //! in the meantime. A large file is therefore unlinked while it is open, and then truncated step by
@@ -7,7 +7,7 @@
 use std::io::{self, SeekFrom};
 
 use super::pace::Pacer;
-use crate::disk::files::{File, Folder};
+use crate::disk::files::{File, Folder, ignore_missing};
 use crate::disk::shared::Shared;
 
 /// An open file that is being truncated step by step.
@@ -42,10 +42,10 @@ impl Shrinking {
 /// the last reference goes away.
 ///
 /// # Errors
-/// If the file cannot be unlinked.
+/// If the file exists, but cannot be unlinked.
 pub(crate) fn unlink(shared: &Shared, name: &str) -> io::Result<Option<Shrinking>> {
     let file = shared.folder.open(name);
-    shared.folder.remove(name)?;
+    ignore_missing(shared.folder.remove(name))?;
     // Unlinking comes before the `is_read` check below, so that no new reader can open the file
     // after that check.
     let Ok(mut file) = file else {
@@ -127,6 +127,23 @@ pub(crate) fn extend(
         shared.run_paced(pacer, part, || {
             file.write_all(&ZEROS[..part as usize])?;
             file.sync()
+        })?;
+    }
+    Ok(())
+}
+
+/// Copies an open file to a new file with this name, and fsyncs the copy.
+pub(crate) fn copy(shared: &Shared, from: &mut dyn File, name: &str) -> io::Result<()> {
+    let (mut to, length) = (shared.folder.create(name)?, from.length()?);
+    let (mut pacer, mut buffer) = (shared.pacer(), vec![0; ZEROS.len()]);
+    from.seek(SeekFrom::Start(0))?;
+    for offset in (0..length).step_by(buffer.len()) {
+        let part = (length - offset).min(buffer.len() as u64);
+        let bytes = &mut buffer[..part as usize];
+        from.read_exact(bytes)?;
+        shared.run_paced(&mut pacer, part, || {
+            to.write_all(bytes)?;
+            to.sync()
         })?;
     }
     Ok(())

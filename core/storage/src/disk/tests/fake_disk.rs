@@ -34,6 +34,10 @@ impl Folder for FakeDisk {
         disk::Folder::remove(self, name)
     }
 
+    fn is_in_place(&self) -> bool {
+        disk::Folder::is_in_place(self)
+    }
+
     fn random(&self) -> io::Result<u64> {
         disk::Folder::random(self)
     }

@@ -1,7 +1,9 @@
 //! Another program changes the files of an open storage.
 
-use super::super::lost_files;
+use biglock_raft::{PartialSnapshot, SnapshotHead};
+
 use super::super::snapshot::format;
+use super::super::{identity, lost_files};
 use super::*;
 
 fn warns(storage: &DiskStorage) -> bool {
@@ -132,4 +134,194 @@ fn the_snapshot_that_a_wrapped_storage_loads_is_checked() {
     assert!(!warns());
     disk.remove(&name).unwrap();
     assert!(warns());
+}
+
+/// Like [`lived`], for a storage that has an identity and notices the loss of `biglock.writes`.
+fn lived_with_identity(segments: Segments, writes: usize) -> (FakeDisk, DiskStorage) {
+    let (disk, mut storage) = lived(segments, writes);
+    storage.identity(&outside()).unwrap();
+    disk.recognize_by(write_numbers::FILE);
+    (disk, storage)
+}
+
+fn has_durable_identity(disk: &FakeDisk, storage: &DiskStorage) -> bool {
+    let disk = FakeDisk::new(disk.state().crashed(|_, _| false));
+    identity::read(&disk, NODE).ok().flatten() == storage.identity
+}
+
+/// Harms one file after `before` writes. From then on, compares each check with a restart.
+fn assert_exact_warnings(segments: Segments, before: usize, name: &str, deletes: bool) {
+    let (life, states) = (life(), states(life()));
+    let (disk, mut storage) = lived_with_identity(segments, before);
+    assert!(!warns(&storage));
+    if deletes {
+        disk.remove(name).unwrap();
+    } else {
+        disk.open(name).unwrap().shorten(0).unwrap();
+    }
+    let case = format!("{segments:?}, {name} after {before} writes, deleted: {deletes}");
+    for (writes, expected) in states.iter().enumerate().skip(before) {
+        let restarts = after_power_failure(&disk).as_ref() == Some(expected)
+            && has_durable_identity(&disk, &storage);
+        // Until the first snapshot, even a segment without entries counts as needed.
+        let is_cautious = restarts && expected.snapshot.is_none() && name == segment::name(1);
+        assert!(
+            warns(&storage) != restarts || is_cautious,
+            "{case}, {writes}"
+        );
+        if let Some(mut batch) = life.get(writes).cloned() {
+            batch.keep_from = Some(80);
+            storage.write(&outside(), batch).expect(&case);
+        }
+    }
+    assert!(!warns(&storage), "{case}");
+}
+
+#[test]
+fn any_lost_file_causes_a_warning_while_a_restart_needs_it() {
+    for segments in ALL_SEGMENTS {
+        for before in 0..life().len() - 1 {
+            let names = lived_with_identity(segments, before).0.names().unwrap();
+            for name in names.iter().filter(|name| *name != write_numbers::FILE) {
+                assert_exact_warnings(segments, before, name, true);
+                assert_exact_warnings(segments, before, name, false);
+            }
+        }
+    }
+}
+
+#[test]
+fn older_segments_from_before_the_start_are_checked() {
+    let (disk, _) = lived(ALL_SEGMENTS[0], 4);
+    let storage = open(&disk).unwrap();
+    assert!(!warns(&storage));
+    disk.remove(&segment::name(3)).unwrap();
+    assert!(warns(&storage));
+}
+
+#[test]
+fn a_rotation_does_not_hide_that_the_log_was_emptied() {
+    let (disk, mut storage) = lived(ONE, 2);
+    empty_log(&disk, &storage);
+    storage.write(&outside(), vote(2)).unwrap();
+    storage.shared.sizes.long = 0;
+    storage.write(&outside(), vote(3)).unwrap();
+    assert!(warns(&storage));
+}
+
+#[test]
+fn a_file_that_is_deleted_just_before_its_rename_does_no_harm() {
+    let states = states(life());
+    for segments in ALL_SEGMENTS {
+        for renames in 0.. {
+            let (disk, mut storage) = lived(segments, 0);
+            disk.delete_before_rename(renames);
+            storage.identity(&outside()).unwrap();
+            for (batch, expected) in life().into_iter().zip(&states[1..]) {
+                storage.write(&outside(), batch).unwrap();
+                let crashed = FakeDisk::new(disk.state().crashed(|_, _| false));
+                let found = open(&crashed).unwrap().load(&outside()).unwrap();
+                assert!(found == *expected && !warns(&storage), "{renames}");
+            }
+            assert!(has_durable_identity(&disk, &storage));
+            let undisturbed = lived_with_identity(segments, life().len()).0;
+            let count = |disk: &FakeDisk| disk.names().unwrap().len();
+            assert!(count(&disk) <= count(&undisturbed), "{:?}", disk.names());
+            if disk.awaits_rename() {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_that_is_deleted_during_its_transfer_is_completed() {
+    let (disk, mut storage) = lived(ONE, 2);
+    let (store, whole) = (storage.snapshot_store().unwrap(), snapshot(1, 9, 6 * BLOCK));
+    let head = SnapshotHead {
+        last: whole.last,
+        time: whole.time,
+        members: whole.members,
+        length: whole.data.len() as u64,
+    };
+    let mut so_far = PartialSnapshot {
+        term: Term(1),
+        head,
+        received: 0,
+    };
+    store.receive(&so_far, &whole.data[..BLOCK]).unwrap();
+    let mut names = disk.names().unwrap();
+    names.retain(|name| format::is_unfinished(name));
+    disk.remove(&names[0]).unwrap();
+    so_far.received = BLOCK as u64;
+    store.receive(&so_far, &whole.data[BLOCK..]).unwrap();
+    store.complete(&so_far.head).unwrap();
+    assert!(storage.snapshots.data(whole.last).unwrap() == whole.data);
+}
+
+#[test]
+fn a_deleted_log_is_not_written_if_no_new_segment_fits() {
+    let (disk, mut storage) = lived(ONE, 2);
+    disk.remove(&active_log(&storage)).unwrap();
+    assert!(warns(&storage));
+    disk.limit(Some(0));
+    let error = storage.write(&outside(), vote(2)).unwrap_err();
+    assert_eq!(error.reason(), "it cannot read its data");
+    assert!(error.to_string().contains("deleted, moved or replaced"));
+}
+
+#[test]
+fn a_deleted_spare_on_a_full_disk_leaves_the_record_to_the_active_segment() {
+    let (disk, mut storage) = lived(PREPARED, 4);
+    storage.shared.sizes.long = 0;
+    // The spare keeps its disk space under another name.
+    disk.rename(segment::SPARE, "moved").unwrap();
+    disk.limit(Some(0));
+    storage.write(&outside(), vote(9)).unwrap();
+    assert_eq!(after_power_failure(&disk).unwrap().hard_state.term, Term(9));
+}
+
+#[test]
+fn no_segment_is_replaced_in_a_directory_that_another_process_may_use() {
+    for loses_spare in [false, true] {
+        let (disk, mut storage) = lived_with_identity(PREPARED, 4);
+        storage.shared.sizes.long = if loses_spare { 0 } else { LONG };
+        let active = active_log(&storage);
+        let lost = if loses_spare { segment::SPARE } else { &active };
+        disk.remove(lost).unwrap();
+        assert_eq!(warns(&storage), !loses_spare);
+        disk.remove(write_numbers::FILE).unwrap();
+        let before = disk.names().unwrap();
+        storage.write(&outside(), vote(9)).unwrap_err();
+        assert_eq!(disk.names().unwrap(), before);
+    }
+}
+
+#[test]
+fn an_identity_is_rewritten_only_if_the_storage_had_one_and_owns_the_directory() {
+    let abandoned = lived_with_identity(ONE, 2);
+    abandoned.0.remove(identity::FILE).unwrap();
+    abandoned.0.remove(write_numbers::FILE).unwrap();
+    for (disk, mut storage) in [lived(ONE, 2), abandoned] {
+        let batch = vote(1).with_snapshot(snapshot(1, 1, 10));
+        storage.write(&outside(), batch).unwrap();
+        assert_eq!(disk.file(identity::FILE), None);
+    }
+}
+
+#[test]
+fn a_failed_rewrite_of_the_identity_only_withholds_the_all_clear() {
+    // The snapshot and its record take three fsyncs, and the identity takes two.
+    for syncs in [3, 4] {
+        let (disk, mut storage) = lived_with_identity(ONE, 3);
+        disk.remove(identity::FILE).unwrap();
+        disk.sync().unwrap();
+        for (index, fails_after) in [(1, Some(syncs)), (2, None)] {
+            assert!(warns(&storage) && !has_durable_identity(&disk, &storage));
+            disk.fail_after(fails_after);
+            let batch = vote(1).with_snapshot(snapshot(1, index, 10));
+            storage.write(&outside(), batch).unwrap();
+        }
+        assert!(!warns(&storage) && has_durable_identity(&disk, &storage));
+    }
 }

@@ -66,6 +66,9 @@ pub struct Controls {
     /// If set, only the file names with this prefix have a mutex. Any other file operation counts
     /// as part of its thread's previous step.
     pub racing_names: Option<&'static str>,
+    /// If set, a directory fsync accesses this name, so that another thread can see the file
+    /// between its rename and that fsync.
+    pub synced_name: Option<&'static str>,
     /// Runs during the next fsync of the file with this name.
     pub during_sync: Option<(&'static str, Event)>,
     /// The files to which a backup has hard links.
@@ -200,6 +203,13 @@ impl Folder for ModelFolder {
         Ok(self.opened(name, self.disk.open(name)?))
     }
 
+    fn length_of(&self, name: &str) -> io::Result<u64> {
+        // Unless a model races the check for lost files, only one thread uses the identity file.
+        let is_shared = name != IDENTITY || self.controls().racing_names.is_some();
+        self.access(is_shared.then_some(Object::Name(name)).as_slice())?;
+        self.disk.length_of(name)
+    }
+
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
         self.change(&naming(&[name]))?;
         Ok(self.opened(name, self.disk.create(name)?))
@@ -237,6 +247,10 @@ impl Folder for ModelFolder {
     }
 
     fn sync(&self) -> io::Result<()> {
+        let synced_name = self.controls().synced_name;
+        if let Some(name) = synced_name {
+            self.access(&[Object::Name(name)])?;
+        }
         if self.controls().fails_directory_syncs {
             self.access(&[Object::Renames])?;
             let mut controls = self.controls();

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use biglock::{Outside, Snapshot, SnapshotStore, StorageError};
+use biglock::{Snapshot, SnapshotStore, StorageError};
 use biglock_doubles::disk::FakeDisk;
 
 use super::reference::{check_data, head, snapshot};
@@ -14,7 +14,7 @@ use crate::checker;
 use crate::world::{World, at};
 
 /// Creates a storage with a snapshot up to entry 2, and one large log record with entries 5 to 7.
-fn used(world: &World, layout: Layout) -> Driver {
+pub fn used(world: &World, layout: Layout) -> Driver {
     let mut driver = Driver::empty(world, layout);
     driver.run(&[Reopen, Put(20), Append(3, 250), Jobs]);
     if matches!(layout, Layout::Filled) {
@@ -39,7 +39,7 @@ fn race(world: &World, driver: Driver, steps: &'static [Step]) {
 }
 
 /// Like [`race`], and also runs `check` when all threads have ended.
-fn race_and_check(
+pub fn race_and_check(
     world: &World,
     driver: Driver,
     steps: &'static [Step],
@@ -305,31 +305,6 @@ pub fn room_of_spare(world: &World) {
     checker::yield_now();
     fill(&mut driver, 4096 + 30);
     race(world, driver, &[Append(1, 20)]);
-}
-
-/// Runs `check_files` while the storage replaces its segment and its snapshot, or closes. The check
-/// must not report a lost file.
-pub fn presence(world: &World) {
-    let driver = used(world, Layout::Prepared);
-    let cases: [&[Step]; 2] = [&[Append(1, 900), Put(20), Jobs], &[Close]];
-    let steps = world.choose(cases);
-    // Interleaving every read of the check takes over 50,000 executions. So race on one kind of
-    // file at a time, and treat opening and reading a file as one step.
-    driver.folder.controls().racing_names = Some(world.choose(["log-", "snapshot-"]));
-    let monitor = driver.opened().storage.monitor();
-    let (store, there) = (driver.opened().store.clone(), world.clone());
-    world.thread("transfer", move |_| {
-        if let Err(error) = store.check_files() {
-            panic!("the storage reports a loss on a sound disk: {error}");
-        }
-        there.reached("the files are there");
-    });
-    race_and_check(world, driver, steps, move || {
-        let warns = monitor.enter(&mut Outside::caller(), "look for a warning", |state| {
-            state.has_lost_files()
-        });
-        assert!(!warns, "the storage warns of a lost file on a sound disk");
-    });
 }
 
 /// The transfer thread discards an obsolete received snapshot, while the storage deletes old files

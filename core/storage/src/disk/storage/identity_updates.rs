@@ -1,0 +1,59 @@
+//! Writes the identity file of an open storage, when its registry changes or the file is lost.
+
+use std::{io, mem};
+
+use super::DiskStorage;
+use crate::disk::identity;
+use crate::disk::lost_files::{IdentityFile, NeededFile};
+use crate::disk::space::shortage::with_room;
+
+impl DiskStorage {
+    /// Writes the identity from memory, if there is one, and returns when it is durable.
+    pub(super) fn write_identity(&mut self) -> io::Result<()> {
+        let Some(identity) = self.identity.clone() else {
+            return Ok(());
+        };
+        // The new file is visible before it is durable, which must not end a warning.
+        if self.identity_is_lost() {
+            self.watch_identity(IdentityFile::Lost);
+        }
+        let (shared, node) = (&self.shared, self.state.node);
+        with_room(shared, || identity::write(shared, node, &identity))?;
+        self.watch_identity(IdentityFile::Written);
+        Ok(())
+    }
+
+    /// Rewrites a lost identity file. A failure must not stop the node, which has the only copy.
+    pub(super) fn restore_identity(&mut self) {
+        if self.identity_is_lost()
+            && self.shared.folder.is_in_place()
+            && let Err(error) = self.write_identity()
+        {
+            let path = self.shared.folder.path(identity::FILE);
+            tracing::warn!(
+                target: "biglock::disk",
+                "can't rewrite {}: {error}. Do not stop or restart this node; check the disk and \
+                 its free space, commit any write, and take another snapshot",
+                path.display()
+            );
+        }
+    }
+
+    fn identity_is_lost(&self) -> bool {
+        match self.identity_file {
+            IdentityFile::Unused => false,
+            IdentityFile::Written => {
+                let found = NeededFile::Identity.find_loss(&*self.shared.folder);
+                matches!(found, Ok(Some(_)))
+            }
+            IdentityFile::Lost => true,
+        }
+    }
+
+    pub(super) fn watch_identity(&mut self, file: IdentityFile) {
+        if mem::replace(&mut self.identity_file, file) != file {
+            self.shared
+                .enter("watch the identity", |state| state.watch.identity = file);
+        }
+    }
+}
