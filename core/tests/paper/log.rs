@@ -207,6 +207,24 @@ fn compacted_entries_are_freed() {
     }
 }
 
+/// Frequent compaction keeps the log so small that its size alone never starts a new allocation.
+#[test]
+fn a_small_log_frees_large_compacted_commands() {
+    let command = Arc::<[u8]>::from(vec![7; 256 << 10]);
+    for remaining in 0..8 {
+        let mut log = Log::new();
+        for index in 1_u64..100 {
+            log.push(Entry {
+                payload: Payload::Command(Bytes::from_owner(command.clone())),
+                ..entry(1, 0)
+            });
+            log.compact_to(index.saturating_sub(remaining));
+            let compacted = Arc::strong_count(&command) - 1 - log.iter().count();
+            assert!(compacted < 4, "a log of {remaining} entries, at {index}");
+        }
+    }
+}
+
 /// The encoding is that of a plain list: the length and the entries.
 #[test]
 fn entries_are_encoded_as_a_list() {

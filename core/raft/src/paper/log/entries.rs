@@ -46,11 +46,11 @@ impl Entries {
         }
     }
 
-    /// Appends `entry` in place. If the allocation is shared or full, returns `entry` to the caller
-    /// instead.
+    /// Appends `entry` in place. Returns `entry` to the caller instead if the allocation is shared
+    /// or full, or if it holds removed entries, which each new entry would keep alive for longer.
     pub(crate) fn push(&mut self, entry: Entry) -> Option<Entry> {
         match self.all.as_mut().and_then(Arc::get_mut) {
-            Some(all) if self.part.end == all.len() && all.len() < Entries::MAX_SHARED => {
+            Some(all) if self.part == (0..all.len()) && all.len() < Entries::MAX_SHARED => {
                 all.push(entry);
                 self.part.end += 1;
                 None
