@@ -245,7 +245,8 @@ fn what_is_refused_is_dropped_without_the_lock() {
     struct Owner(Arc<Node>);
     impl AsRef<[u8]> for Owner {
         fn as_ref(&self) -> &[u8] {
-            b"x"
+            // The node would replace a small command with a copy.
+            &[7; 5000]
         }
     }
     impl Drop for Owner {
@@ -259,6 +260,33 @@ fn what_is_refused_is_dropped_without_the_lock() {
         node.propose(Bytes::from_owner(Owner(node.clone())))
     });
     assert!(matches!(refused, Err(ProposeError::NotLeader { .. })));
+}
+
+/// No limit would count the rest of the buffer.
+#[test]
+fn only_a_large_command_keeps_the_buffer_that_it_is_a_slice_of() {
+    let ways: [fn(&Node, Bytes); _] = [
+        |node, command| drop(node.propose(command).unwrap()),
+        |node, command| node.propose_then(command, |_, _| {}).unwrap(),
+        |node, command| node.propose_all([command]).1.unwrap(),
+        |node, command| {
+            let request = SessionRequest::Call {
+                session: 1,
+                sequence: 1,
+                seen: 1,
+                command,
+            };
+            drop(node.call(request).unwrap());
+        },
+    ];
+    for (way, propose) in ways.into_iter().enumerate() {
+        let bench = bench_that_leads();
+        for (length, is_kept) in [(1, false), (4096, false), (4097, true)] {
+            let buffer = Bytes::from(vec![7; 64 << 10]);
+            propose(&bench.node, buffer.slice(100..100 + length));
+            assert_eq!(!buffer.is_unique(), is_kept, "way {way}, {length} bytes");
+        }
+    }
 }
 
 /// As long as the leader commits entries, waiting proposals are not given up, although some

@@ -13,10 +13,19 @@ use crate::lock::{OneshotReceiver, opaque_debug};
 use crate::node::{Decided, NodeThreads, ProposeError, Reply, Responder, Undecided};
 use crate::raft::{Payload, SessionReply, SessionRequest};
 
+/// The largest command that [`copy_if_small`] copies. A larger one costs more to copy, and wastes a
+/// smaller share of a typical read buffer.
+const MAX_COPIED_BYTES: usize = 4 << 10;
+
 impl Node {
     /// Proposes a command to the cluster and returns at once; [`Proposal::wait`] returns the reply
     /// of the state machine. Any number of proposals may be in progress, from any number of
     /// threads.
+    ///
+    /// A slice of a [`Bytes`] keeps its whole buffer in memory, but the log's limits count only the
+    /// command's length. All methods that propose therefore copy commands of up to 4 KiB. **A
+    /// larger command keeps its buffer until the log is compacted.** If that buffer is much larger
+    /// than the command, copy the command yourself with [`Bytes::copy_from_slice`].
     ///
     /// ```
     /// # use std::time::Duration;
@@ -37,7 +46,7 @@ impl Node {
     #[doc(alias = "Apply")]
     #[doc(alias = "client_write")]
     pub fn propose(&self, command: impl Into<Bytes>) -> Result<Proposal, ProposeError> {
-        self.propose_payload(Payload::Command(command.into()))
+        self.propose_payload(Payload::Command(copy_if_small(command.into())))
     }
 
     /// Proposes a command, and calls `then` with its outcome. The apply thread runs `then`,
@@ -66,7 +75,8 @@ impl Node {
         command: impl Into<Bytes>,
         then: impl FnOnce(&Outside, Decided) + Send + 'static,
     ) -> Result<(), ProposeError> {
-        let proposal = (Payload::Command(command.into()), Responder::call(then));
+        let payload = Payload::Command(copy_if_small(command.into()));
+        let proposal = (payload, Responder::call(then));
         self.shared.propose(&mut Outside::caller(), [proposal]).1
     }
 
@@ -100,7 +110,7 @@ impl Node {
         let (mut proposals, mut receivers) = (Vec::with_capacity(count), Vec::with_capacity(count));
         for command in commands {
             let (caller, receiver) = Responder::promise();
-            proposals.push((Payload::Command(command.into()), caller));
+            proposals.push((Payload::Command(copy_if_small(command.into())), caller));
             receivers.push(receiver);
         }
         let mut outside = Outside::caller();
@@ -135,7 +145,10 @@ impl Node {
     ///
     /// # Errors
     /// See [`propose`](Node::propose).
-    pub fn call(&self, request: SessionRequest) -> Result<SessionCall, ProposeError> {
+    pub fn call(&self, mut request: SessionRequest) -> Result<SessionCall, ProposeError> {
+        if let SessionRequest::Call { command, .. } = &mut request {
+            *command = copy_if_small(std::mem::take(command));
+        }
         let proposal = self.propose_payload(Payload::Session(request.into()))?;
         Ok(SessionCall { proposal })
     }
@@ -157,10 +170,23 @@ impl Node {
     }
 }
 
+/// Copies a small command, which might otherwise keep a much larger buffer alive. Finding out the
+/// size of that buffer would cost about as much as the copy.
+///
+/// Call this without the lock, because dropping the buffer can run user code.
+fn copy_if_small(command: Bytes) -> Bytes {
+    if command.len() <= MAX_COPIED_BYTES {
+        Bytes::copy_from_slice(&command)
+    } else {
+        command
+    }
+}
+
 impl NodeThreads {
     /// Proposes the payloads in order, stopping at the first one that is refused. Returns the
     /// number accepted, and the error if one was refused. Only the `Responder`s of accepted
-    /// proposals receive an outcome.
+    /// proposals receive an outcome. Unlike [`Node::propose`], this never copies a command, so pass
+    /// no slices of much larger buffers.
     pub fn propose(
         &self,
         outside: &mut Outside,
