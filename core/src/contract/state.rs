@@ -43,6 +43,11 @@ const ALL: &str = "`bookmarks` is not cut off: it returns a list of any length";
 /// | `command` | returns the n-th command, counting from 0; each must change the contents |
 /// | `contents` | all data of the state, without the bookmarks, in a form that can be compared |
 ///
+/// Let `command` cycle through **every kind of command, including deletes**, because the check
+/// finds only the mistakes that your commands expose. For example, a snapshot that omits an ID
+/// counter may do harm only if the newest row was just deleted. The check tests a snapshot and a
+/// crash after each of the first 16 commands, so put every kind among those.
+///
 /// [`StateMachine::snapshot`] serves as `contents` if equal states have equal snapshots.
 ///
 /// To simulate a crash, the check copies the files while the state is open, and opens the copy. It
@@ -323,7 +328,8 @@ impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
     /// Adds the batch that has just ended to the history.
     fn record(&mut self, bookmark: Bookmark, commands: u64) -> Checked {
         let contents = (commands > 0).then(|| self.contents());
-        if contents.as_ref() == Some(self.history.contents()) {
+        // Several commands may cancel out, like a put and a delete of the same key.
+        if commands == 1 && contents.as_ref() == Some(self.history.contents()) {
             let why = "they stay the same: `end_batch` does not commit, the commands have no \
                        effect, or `contents` does not show it";
             return Err(Violation::new(CHANGES, why));

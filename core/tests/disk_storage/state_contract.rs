@@ -1,5 +1,6 @@
 //! `check_state_on_disk`: correct states pass, and each wrong one fails for its reason.
 
+mod cycles;
 mod replicas;
 
 use std::collections::BTreeMap;

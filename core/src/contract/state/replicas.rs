@@ -8,7 +8,7 @@ use std::io::{self, Write};
 
 use bytes::Bytes;
 
-use super::{OPENS, Open, SHORT, Subject, WORKS};
+use super::{Files, OPENS, Open, SHORT, Subject, WORKS};
 use crate::contract::paused::{PauseLimit, Paused};
 use crate::contract::samples;
 use crate::contract::violation::{Checked, Violation, failed, same};
@@ -30,6 +30,9 @@ const MANY: u64 = 1100;
 
 /// The number of commands in all other stages: two in each, except for the empty first stage.
 const FEW: u64 = 2 * (3 * ROUNDS as u64 - 2);
+
+/// A snapshot and a crash follow each of this many commands at the beginning.
+const MAX_CYCLE: usize = 16;
 
 /// The most entries that a node applies in one batch.
 const MAX_BATCH: u64 = 512;
@@ -85,7 +88,7 @@ pub(super) fn run<M: StateMachine, T: PartialEq>(subject: &mut Subject<'_, M, T>
     }
     leader.state.delete();
     follower.state.delete();
-    Ok(())
+    check.resume_after_each_command()
 }
 
 struct Check<'a, 'b, M, T> {
@@ -131,6 +134,47 @@ impl<M: StateMachine, T: PartialEq> Check<'_, '_, M, T> {
             }
             let contents = (self.subject.contents)(&mut reference.state.machine);
             self.stages.push((reference.applied, contents));
+        }
+        reference.state.delete();
+        Ok(())
+    }
+
+    /// Continues from a snapshot and from a crash after each of the first commands. Some mistakes
+    /// show only right after one kind of command, such as a delete. The rounds can miss those,
+    /// because they are evenly spaced and a user's commands usually repeat in a cycle.
+    fn resume_after_each_command(&mut self) -> Checked {
+        self.record_single_commands(2 * MAX_CYCLE)?;
+        let last = self.stages.len().saturating_sub(1);
+        let mut source = self.create()?;
+        for stage in 0..last.min(MAX_CYCLE) {
+            self.advance(&mut source, stage, SAME)?;
+            let (snapshot, files) = source.snapshot_and_files()?;
+
+            let mut restored = self.create()?;
+            restored.restore(source.applied, &snapshot, true)?;
+            self.reach(&mut restored, stage, COPIES)?;
+            self.reach(&mut restored, stage + 1, RESTORED)?;
+            self.reach(&mut restored, last, RESTORED)?;
+            restored.state.delete();
+
+            let mut reopened = self.reopen(&files, source.applied)?;
+            self.reach(&mut reopened, stage + 1, REOPENED)?;
+            self.reach(&mut reopened, last, REOPENED)?;
+            reopened.state.delete();
+        }
+        source.state.delete();
+        Ok(())
+    }
+
+    /// Replaces the stages with one stage for each of the first `count` commands.
+    fn record_single_commands(&mut self, count: usize) -> Checked {
+        self.stages.clear();
+        let mut reference = self.create()?;
+        for (index, (command, _)) in (FIRST_COMMAND..).zip(&self.commands).take(count) {
+            reference.apply(index, command)?;
+            reference.end_batch(index)?;
+            let contents = (self.subject.contents)(&mut reference.state.machine);
+            self.stages.push((index, contents));
         }
         reference.state.delete();
         Ok(())
@@ -182,14 +226,16 @@ impl<M: StateMachine, T: PartialEq> Check<'_, '_, M, T> {
 
     /// Reopens the state with any files that an unfinished snapshot leaves behind.
     fn crash_while_frozen(&mut self, mut old: Replica<M>) -> Checked<Replica<M>> {
-        let mut frozen = old.state.machine.try_freeze().map_err(failed(WORKS))?;
-        let files = old.state.files()?;
-        frozen.write_to(&mut io::sink()).map_err(failed(WORKS))?;
-        drop(frozen);
+        let (_, files) = old.snapshot_and_files()?;
         old.state.delete();
-        let (state, bookmarks) = self.subject.open(&files)?;
+        self.reopen(&files, old.applied)
+    }
+
+    /// Opens the `files` of a replica that crashed after applying the entry at `crashed_at`.
+    fn reopen(&mut self, files: &Files, crashed_at: u64) -> Checked<Replica<M>> {
+        let (state, bookmarks) = self.subject.open(files)?;
         let applied = bookmarks.last().map_or(Some(0), |last| {
-            (1..=old.applied).rfind(|&index| bookmark(index).bytes == *last)
+            (1..=crashed_at).rfind(|&index| bookmark(index).bytes == *last)
         });
         let applied = applied.ok_or_else(|| Violation::new(OPENS, "it has an unknown bookmark"))?;
         Ok(Replica { state, applied })
@@ -223,6 +269,14 @@ impl<M: StateMachine> Replica<M> {
         };
         restored.map_err(failed(COPIES))?;
         self.end_batch(index)
+    }
+
+    /// Takes a snapshot, and copies the files as a crash would leave them while it is unfinished.
+    fn snapshot_and_files(&mut self) -> Checked<(Vec<u8>, Files)> {
+        let mut frozen = self.state.machine.try_freeze().map_err(failed(WORKS))?;
+        let (mut snapshot, files) = (Vec::new(), self.state.files()?);
+        frozen.write_to(&mut snapshot).map_err(failed(WORKS))?;
+        Ok((snapshot, files))
     }
 
     /// Abandons a snapshot as a node does on a full disk, either before or during `write_to`.
