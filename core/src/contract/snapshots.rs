@@ -80,6 +80,20 @@ pub(super) fn receive(
     data: &[u8],
     first: usize,
 ) -> Checked {
+    write_chunks(store, (term, head), data, first)?;
+    if data.len() as u64 == head.length {
+        store.complete(head).map_err(failed(RECEIVES))?;
+    }
+    Ok(())
+}
+
+/// Passes `data[first..]` to the store in chunks, without calling `complete`.
+pub(super) fn write_chunks(
+    store: &dyn SnapshotStore,
+    (term, head): (Term, &SnapshotHead),
+    data: &[u8],
+    first: usize,
+) -> Checked {
     for (offset, chunk) in (first..).step_by(CHUNK).zip(data[first..].chunks(CHUNK)) {
         let so_far = PartialSnapshot {
             term,
@@ -88,11 +102,7 @@ pub(super) fn receive(
         };
         store.receive(&so_far, chunk).map_err(failed(RECEIVES))?;
     }
-    if data.len() as u64 == head.length {
-        store.complete(head).map_err(failed(RECEIVES))
-    } else {
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Validates the `partial` snapshot that the store reports after a restart, and returns the offset

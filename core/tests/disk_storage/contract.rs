@@ -57,6 +57,7 @@ enum Fault {
     HidesErrorsOfSave,
     KeepsOtherPartialSnapshots,
     OverstatesPartialSnapshots,
+    RepeatsTheLastByte,
     IgnoresKeepFrom,
     IgnoresTheByteLimit,
     LoadsOnly(usize),
@@ -215,8 +216,9 @@ impl SnapshotStore for Faulty {
     fn receive(&self, so_far: &PartialSnapshot, chunk: &[u8]) -> Result<(), StorageError> {
         let mut tables = self.tables();
         let mut data = tables.partial.take().map_or(Vec::new(), |(_, data)| data);
-        if self.0 != Fault::KeepsOtherPartialSnapshots {
-            data.truncate(so_far.received as usize);
+        match (self.0, so_far.received) {
+            (Fault::KeepsOtherPartialSnapshots, _) | (Fault::RepeatsTheLastByte, 1..) => {}
+            (_, offset) => data.truncate(offset as usize),
         }
         data.extend(chunk);
         tables.partial = Some((so_far.clone(), data));
@@ -234,6 +236,9 @@ impl SnapshotStore for Faulty {
         let (mut partial, data) = self.tables().partial.clone()?;
         partial.received =
             data.len() as u64 + u64::from(self.0 == Fault::OverstatesPartialSnapshots);
+        if self.0 == Fault::RepeatsTheLastByte {
+            partial.received = partial.received.min(partial.head.length - 1);
+        }
         Some(partial)
     }
 }
@@ -319,6 +324,7 @@ fn each_wrong_storage_fails_for_its_reason() {
             "`SnapshotStore::partial`",
             "interrupted",
         ),
+        (RepeatsTheLastByte, "`SnapshotStore::open`", "last chunk"),
         (IgnoresKeepFrom, "`keep_from`", "is gone"),
         (IgnoresTheByteLimit, "a single entry", "within the log"),
         (LoadsOnly(256), "every written entry", "cut off after 256"),

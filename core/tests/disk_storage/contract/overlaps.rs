@@ -29,6 +29,7 @@ enum Design {
     ReceiveDeletesSaves,
     KeepsOneUnrecorded,
     BatchDeletesNewer,
+    BatchComparesAsText,
     BatchDeletesOlderSaves,
     BatchDeletesParts,
     BatchTruncatesOlder,
@@ -121,6 +122,7 @@ impl Storage for Store {
             }
             self.delete(|kind, index| match (self.design, kind) {
                 (BatchDeletesNewer, Complete) => index != new,
+                (BatchComparesAsText, Complete) => index.to_string() < new.to_string(),
                 (_, Complete) | (BatchDeletesOlderSaves, Saving) => index < new,
                 (design, kind) => (design, kind) == (BatchDeletesParts, Receiving),
             });
@@ -272,6 +274,7 @@ fn each_wrong_store_fails_for_its_reason() {
         (ReceiveDeletesSaves, &[gone]),
         (KeepsOneUnrecorded, &[missing]),
         (BatchDeletesNewer, &[missing]),
+        (BatchComparesAsText, &[missing]),
         (BatchDeletesOlderSaves, &[gone]),
         (BatchDeletesParts, &[mixed]),
         (BatchTruncatesOlder, &[misread]),
