@@ -1,5 +1,6 @@
 //! The steps that send as a busy leader does: in bursts, from several threads, and to dead peers.
 
+use std::iter::repeat_n;
 use std::slice;
 use std::time::Duration;
 
@@ -20,6 +21,10 @@ const RESUMES: &str = "messages reach a peer again when it resumes reading";
 const ROUNDS: usize = 80;
 const ROUND_MESSAGES: usize = 64;
 const ROUND_BYTES: usize = 128 << 10;
+
+/// The number of extra rounds without heartbeats that come first. Otherwise, heartbeats could fill
+/// a dead peer's short queue before the data has filled a send buffer that all peers share.
+const DATA_ROUNDS: usize = 8;
 
 /// A slow transport gets only as many rounds as fit in this time, or in half the check's timeout.
 /// It can then deliver the backlog within that timeout.
@@ -102,9 +107,11 @@ impl Check {
         let copies = ROUND_BYTES.checked_div(payload_of(&data[0])).unwrap_or(0);
         let clock = Clock::monotonic();
         let end = clock.now() + MAX_FLOOD_TIME.min(self.timeout / 2);
-        for _ in (0..rounds).take_while(|_| clock.now() < end) {
+        let only_data = repeat_n(copies, DATA_ROUNDS).filter(|&count| count > 0);
+        let counts = only_data.chain(repeat_n(copies.max(ROUND_MESSAGES), rounds));
+        for count in counts.take_while(|_| clock.now() < end) {
             self.sent.extend(data.iter().chain(&heartbeats).cloned());
-            for number in (0..copies.max(ROUND_MESSAGES)).take_while(|_| clock.now() < end) {
+            for number in (0..count).take_while(|_| clock.now() < end) {
                 self.tests(DEAD);
                 let messages = if number < copies { &data } else { &heartbeats };
                 self.transports[0].send(&self.outside, messages);

@@ -1,5 +1,6 @@
 //! `check_transport` on transports whose connections are bounded queues.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
@@ -25,9 +26,19 @@ enum Design {
     DrainsForever,
     WaitsWhenFull,
     OneWriterForAllPeers,
+    /// Like a Unix datagram socket, it has a short queue for each peer, and all queued messages
+    /// count against one send buffer. Only large messages can fill that buffer.
+    OneBufferForAllPeers,
     OnlyMembers,
     OneDatagramPerSend,
 }
+
+/// The limits of `OneBufferForAllPeers`: messages per peer, and bytes for all peers.
+const SHORT_QUEUE: usize = 10;
+const SEND_BUFFER: usize = 400_000;
+
+/// The sizes of node 1's messages that wait in each peer's queue.
+type Sizes = Arc<Mutex<[VecDeque<usize>; 3]>>;
 
 /// Starts a thread that handles the messages of a queue, until the queue is dropped.
 fn queue(handle: impl FnMut(Message) + Send + 'static) -> SyncSender<Message> {
@@ -45,6 +56,7 @@ struct Queues {
     inbox: Arc<Mutex<Option<Inbox>>>,
     peers: [SyncSender<Message>; 3],
     writer: SyncSender<Message>,
+    sizes: Sizes,
     members: Mutex<Members>,
     /// The number of stopped transports. Node 3 stops first.
     stopped: Arc<AtomicUsize>,
@@ -71,13 +83,24 @@ impl Transport for Queues {
                 SharedReceiver => drop(self.peers[0].send(message)),
                 WaitsWhenFull => drop(self.peers[slot(&message)].send(message)),
                 OneWriterForAllPeers => drop(self.writer.try_send(message)),
+                OneBufferForAllPeers if message.from.0 == 1 => {
+                    let (mut sizes, to) = (self.sizes.lock().unwrap(), slot(&message));
+                    let buffered: usize = sizes.iter().flatten().sum();
+                    if sizes[to].len() < SHORT_QUEUE && buffered < SEND_BUFFER {
+                        sizes[to].push_back(codec::encode(&message).len());
+                        drop(self.peers[to].try_send(message));
+                    }
+                }
                 _ => drop(self.peers[slot(&message)].try_send(message)),
             }
         }
     }
 
     fn max_payload(&self) -> usize {
-        PAYLOAD
+        match self.design {
+            OneBufferForAllPeers => 60_000,
+            _ => PAYLOAD,
+        }
     }
 
     fn members_changed(&self, _: &Outside, members: &Members) {
@@ -97,9 +120,13 @@ impl Transport for Queues {
 
 fn check(design: Design, timeout: Duration) -> Result<(), Violation> {
     let inboxes: [Arc<Mutex<Option<Inbox>>>; 3] = Default::default();
+    let sizes = Sizes::default();
     let peers = std::array::from_fn(|_| {
-        let inboxes = inboxes.clone();
+        let (inboxes, sizes) = (inboxes.clone(), sizes.clone());
         queue(move |message| {
+            if message.from.0 == 1 {
+                sizes.lock().unwrap()[slot(&message)].pop_front();
+            }
             if let Some(inbox) = &*inboxes[slot(&message)].lock().unwrap() {
                 inbox.deliver(&mut Outside::claim("receiver"), message);
             }
@@ -114,6 +141,7 @@ fn check(design: Design, timeout: Duration) -> Result<(), Violation> {
             inbox,
             peers: peers.clone(),
             writer: queue(move |message| drop(peers[slot(&message)].send(message))),
+            sizes: sizes.clone(),
             members: Mutex::default(),
             stopped: stopped.clone(),
             backlog: AtomicUsize::new(0),
@@ -145,6 +173,7 @@ fn each_wrong_transport_fails_for_its_reason() {
             (DrainsForever, "`stop` returns", "a call blocks"),
             (WaitsWhenFull, "a dead peer", "a call blocks"),
             (OneWriterForAllPeers, "a dead peer", "receives nothing"),
+            (OneBufferForAllPeers, "a dead peer", "receives nothing"),
             (OnlyMembers, "a former member", "did not arrive"),
             (OneDatagramPerSend, "limits each message", "did not arrive"),
         ] {
