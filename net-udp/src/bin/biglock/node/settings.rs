@@ -150,8 +150,8 @@ impl NodeOptions {
         // acknowledge writes that the other nodes never receive.
         ensure!(
             self.join || !named.is_empty(),
-            "`peers` is missing: list the other nodes of the cluster, \
-             e.g. --peers 2=127.0.0.1:7002,3=127.0.0.1:7003 \
+            "`peers` is missing: list all nodes of the cluster, \
+             e.g. --peers 1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003 \
              (for a cluster of one node: --peers {id}={listen})"
         );
         // `peers` may include this node itself, so that all nodes can be given the same list.

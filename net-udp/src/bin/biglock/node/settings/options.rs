@@ -9,9 +9,9 @@ use crate::value_parsers::{self, Peers};
 /// Run one node of a replicated key-value store.
 ///
 /// A node needs an ID, an address, a data directory and a list of peers, e.g. `--id 1 --listen
-/// 127.0.0.1:7001 --data ./node-1 --peers
-/// 2=127.0.0.1:7002,3=127.0.0.1:7003`. Access the store with `biglock put`, `biglock get` and the
-/// other commands.
+/// 127.0.0.1:7001 --data ~/biglock-data/1 --peers
+/// 1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003`. Access the store with `biglock put`,
+/// `biglock get` and the other commands.
 ///
 /// The node runs until SIGINT (Ctrl-C) or SIGTERM, and then exits with status 0. If it stops by
 /// itself, because its disk failed or an invariant was violated, it prints the reason and exits
@@ -66,11 +66,12 @@ pub struct NodeOptions {
     /// The address to listen on, e.g. 127.0.0.1:7001
     #[arg(long, value_name = "ADDR", value_parser = value_parsers::ip_address)]
     pub listen: Option<SocketAddr>,
-    /// The other nodes, e.g. `2=127.0.0.1:7002,3=node-3.example:7003`. The list may include this
-    /// node, which always counts. All initial members' lists must be equal: a node with a shorter
-    /// list counts a different majority, which can lose writes. For a single-node cluster, list
-    /// only this node. At later starts, list either the initial or the current members. Editing
-    /// --peers adds no member; use `biglock members add`. Host names are resolved again every 10 s
+    /// The cluster's nodes, e.g. `1=node-1:7001,2=node-2:7001,3=node-3:7001`. This node always
+    /// counts, even if the list omits it. All initial members' lists must be equal: a node with a
+    /// shorter list counts a different majority, which can lose writes. For a single-node cluster,
+    /// list only this node. At later starts, list either the initial or the current members.
+    /// Editing --peers adds no member; use `biglock members add`. Host names are resolved again
+    /// every 10 s
     #[arg(long, value_name = "ID=ADDR")]
     pub peers: Option<Vec<Peers>>,
     /// Wait until `biglock members add` adds this node to a running cluster. List the nodes of that

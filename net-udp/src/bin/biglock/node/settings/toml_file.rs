@@ -192,7 +192,7 @@ impl<'a> Keys<'a> {
 
     fn take_peers(&mut self) -> anyhow::Result<Option<Vec<Peers>>> {
         let key = "peers";
-        let example = "peers = [\"2=127.0.0.1:7002\", \"3=127.0.0.1:7003\"]";
+        let example = "peers = [\"1=127.0.0.1:7001\", \"2=127.0.0.1:7002\", \"3=127.0.0.1:7003\"]";
         let Some(value) = self.remove(key) else {
             return Ok(None);
         };
