@@ -71,8 +71,20 @@ pub(crate) fn damaged(file: &Path, what: impl Display) -> StorageError {
 
 /// The error for a folder or a file that has disappeared while the storage uses it.
 pub(super) fn vanished(path: &Path) -> StorageError {
+    vanished_with_detail(path, "")
+}
+
+/// The error for an active segment that has disappeared, if the log cannot continue in a new one.
+pub(super) fn vanished_without_successor(path: &Path, cause: &io::Error) -> StorageError {
+    vanished_with_detail(
+        path,
+        &format!(", and no new log file can be created: {cause}"),
+    )
+}
+
+fn vanished_with_detail(path: &Path, detail: &str) -> StorageError {
     let path = path.display();
-    let problem = format!("{path} was deleted, moved or replaced while the node used it");
+    let problem = format!("{path} was deleted, moved or replaced while the node used it{detail}");
     let remedy = format!(
         "if it was only moved, or replaced by an up-to-date copy, start the node with it; \
          otherwise {REPLACE}"

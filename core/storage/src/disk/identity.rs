@@ -68,6 +68,13 @@ pub(super) fn read(folder: &dyn Folder, node: NodeId) -> Result<Option<Identity>
     decode(&bytes, &path, node).map(Some)
 }
 
+/// Whether the file has a valid checksum. Fails if the file is missing.
+pub(super) fn is_intact(folder: &dyn Folder) -> io::Result<bool> {
+    let mut bytes = Vec::new();
+    folder.open(FILE)?.read_to_end(&mut bytes)?;
+    Ok(split(&bytes).is_some_and(|(_, checksum, payload)| checksum == checksum_of(0, payload)))
+}
+
 /// Reads the identity of a stopped node, if its file is intact. Needs no write access.
 pub fn read_identity(folder: &Path, node: NodeId) -> Option<Identity> {
     let path = folder.join(FILE);

@@ -16,9 +16,11 @@
 //!
 //! A write still fails if the active segment is deleted and no new one can be created. It also
 //! fails if a new snapshot is deleted in the moment before its record, because that record would
-//! make the remaining files obsolete.
+//! make the remaining files obsolete. And a leader that cannot read a deleted file for a follower
+//! counts that as corruption, which stops the node if it keeps recurring.
 //!
 //! The check reads only file lengths and a few record headers, so it does not find other damage.
+//! Before an all-clear, it also verifies the identity, and the snapshot's length and first block.
 
 mod needed;
 mod watch;
@@ -41,7 +43,13 @@ pub(super) fn check(shared: &Shared) -> Result<(), StorageError> {
     let Some((files, knows_of_loss)) = expected else {
         return Ok(());
     };
-    let findings = Vec::from_iter(files.iter().map(|file| (*file, file.find_loss(folder))));
+    let findings = Vec::from_iter(files.into_iter().map(|file| {
+        if knows_of_loss {
+            (file, file.find_loss_by_reading(shared))
+        } else {
+            (file, file.find_loss(folder))
+        }
+    }));
     // This comes last, so that a directory that moves during the check causes no warning.
     if !folder.is_in_place() {
         return Err(vanished(&folder.path("")));
@@ -92,9 +100,9 @@ fn describe(folder: &dyn Folder, report: &Report) -> String {
     format!(
         "{} was {how} or emptied while the node used it{others}. Do not stop or restart this node: \
          its memory may hold the only copy of the data. To save the data, stop whatever changes \
-         the files, {create}commit any write (`biglock put` with an unused key), and then take a \
-         snapshot on this node (`biglock snapshot` or `Node::snapshot`). Repeat the write and the \
-         snapshot until the node reports the repair",
+         the files, make sure that the disk has free space, {create}commit any write (`biglock \
+         put` with an unused key), and then take a snapshot on this node (`biglock snapshot` or \
+         `Node::snapshot`). Repeat the write and the snapshot until the node reports the repair",
         folder.path(&file.name()).display()
     )
 }

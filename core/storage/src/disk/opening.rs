@@ -156,12 +156,14 @@ impl DiskStorage {
         segments.retain(|first| *first < segment.first);
         segments.push(segment.first);
         delete_leftovers(&shared, &mut segments, &index, state.now.snapshot);
-        let (active, snapshot) = (NeededSegment::active(&segment), state.now.snapshot);
+        let older = segments.iter().filter(|first| **first < segment.first);
+        let mut needed = Vec::from_iter(older.map(|first| NeededSegment::older(&*folder, *first)));
+        needed.push(NeededSegment::active(&segment));
+        let snapshot = state.now.snapshot;
         shared.enter("set the index", |state| {
-            for first in &segments[..segments.len() - 1] {
-                state.watch.set_segment(NeededSegment::older(*first));
+            for segment in needed {
+                state.watch.set_segment(segment);
             }
-            state.watch.set_segment(active);
             state.watch.set_snapshot(snapshot);
             state.watch.forget_covered_segments(&index);
             state.index = index;

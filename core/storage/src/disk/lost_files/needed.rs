@@ -4,17 +4,20 @@ use std::io::{self, SeekFrom};
 
 use biglock_raft::Position;
 
+use crate::SnapshotStore;
 use crate::disk::files::{FileId, Folder, is_missing};
 use crate::disk::identity;
 use crate::disk::log::record::{HEADER, Header};
 use crate::disk::log::segment::{self, PRELUDE, Segment};
+use crate::disk::shared::Shared;
 use crate::disk::snapshot::format::{self, COMPLETE};
+use crate::disk::snapshot::store::Snapshots;
 
 /// What has happened to a lost file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
     Deleted,
-    /// The name exists, but leads to an empty, shorter or different file.
+    /// The name does not lead to the expected content, as with an emptied or different file.
     Replaced,
 }
 
@@ -35,17 +38,35 @@ impl NeededFile {
     }
 
     /// Looks at the file, and returns `None` if it is intact. An error proves nothing either way.
-    pub(crate) fn find_loss(&self, folder: &dyn Folder) -> io::Result<Option<Loss>> {
+    pub(super) fn find_loss(&self, folder: &dyn Folder) -> io::Result<Option<Loss>> {
         let is_intact = match self {
             NeededFile::Segment(needed) => needed.is_intact(folder),
             _ => folder.length_of(&self.name()).map(|length| length > 0),
         };
-        match is_intact {
-            Ok(true) => Ok(None),
-            Ok(false) => Ok(Some(Loss::Replaced)),
-            Err(error) if is_missing(&error) => Ok(Some(Loss::Deleted)),
-            Err(error) => Err(error),
+        loss_unless(is_intact)
+    }
+
+    /// Like `find_loss`, but also reads the identity, or the beginning of the snapshot. This finds
+    /// a file that was cut short, or emptied while it was written. The routine check does not open
+    /// these files, because on Windows it would have to wait for a program that is copying them.
+    pub(crate) fn find_loss_by_reading(&self, shared: &Shared) -> io::Result<Option<Loss>> {
+        match self {
+            NeededFile::Segment(_) => self.find_loss(&*shared.folder),
+            NeededFile::Snapshot(last) => {
+                let opened = Snapshots::new(shared).open(*last);
+                loss_unless(Ok(opened.is_ok_and(|mut data| data.read(&mut [0]).is_ok())))
+            }
+            NeededFile::Identity => loss_unless(identity::is_intact(&*shared.folder)),
         }
+    }
+}
+
+fn loss_unless(is_intact: io::Result<bool>) -> io::Result<Option<Loss>> {
+    match is_intact {
+        Ok(true) => Ok(None),
+        Ok(false) => Ok(Some(Loss::Replaced)),
+        Err(error) if is_missing(&error) => Ok(Some(Loss::Deleted)),
+        Err(error) => Err(error),
     }
 }
 
@@ -79,11 +100,11 @@ impl NeededSegment {
         }
     }
 
-    /// A segment that was already complete when the storage was opened. It must not be empty.
-    pub(crate) fn older(first: u64) -> NeededSegment {
+    /// A segment that was already complete when the storage was opened. It must not shrink.
+    pub(crate) fn older(folder: &dyn Folder, first: u64) -> NeededSegment {
         NeededSegment {
             first,
-            min_length: 1,
+            min_length: folder.length_of(&segment::name(first)).unwrap_or(1),
             ..NeededSegment::default()
         }
     }

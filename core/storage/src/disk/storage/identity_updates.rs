@@ -43,7 +43,7 @@ impl DiskStorage {
         match self.identity_file {
             IdentityFile::Unused => false,
             IdentityFile::Written => {
-                let found = NeededFile::Identity.find_loss(&*self.shared.folder);
+                let found = NeededFile::Identity.find_loss_by_reading(&self.shared);
                 matches!(found, Ok(Some(_)))
             }
             IdentityFile::Lost => true,

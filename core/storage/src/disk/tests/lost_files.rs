@@ -192,11 +192,40 @@ fn any_lost_file_causes_a_warning_while_a_restart_needs_it() {
 
 #[test]
 fn older_segments_from_before_the_start_are_checked() {
-    let (disk, _) = lived(ALL_SEGMENTS[0], 4);
-    let storage = open(&disk).unwrap();
-    assert!(!warns(&storage));
-    disk.remove(&segment::name(3)).unwrap();
-    assert!(warns(&storage));
+    for deletes in [true, false] {
+        let (disk, _) = lived(ALL_SEGMENTS[0], 4);
+        let (storage, name) = (open(&disk).unwrap(), segment::name(3));
+        assert!(!warns(&storage));
+        if deletes {
+            disk.remove(&name).unwrap();
+        } else {
+            disk.put(&name, b"\n");
+        }
+        assert!(warns(&storage));
+    }
+}
+
+#[test]
+fn a_file_that_comes_back_incomplete_gets_no_all_clear() {
+    let cut: fn(&mut Vec<u8>) = |content| content.truncate(content.len() - 1);
+    let hole: fn(&mut Vec<u8>) = |content| {
+        let middle = content.len() / 2;
+        content[middle..][..8].fill(0);
+    };
+    let snapshot_name = format::name(snapshot(3, 120, 0).last, format::COMPLETE);
+    for name in [identity::FILE, &snapshot_name] {
+        for harm in [cut, hole] {
+            let (disk, mut storage) = lived_with_identity(ONE, 9);
+            let mut content = disk.content(name);
+            disk.remove(name).unwrap();
+            assert!(warns(&storage));
+            harm(&mut content);
+            disk.put(name, &content);
+            assert!(warns(&storage), "{name}");
+            storage.write(&outside(), life().remove(9)).unwrap();
+            assert!(!warns(&storage) && has_durable_identity(&disk, &storage));
+        }
+    }
 }
 
 #[test]

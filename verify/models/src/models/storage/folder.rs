@@ -199,15 +199,15 @@ impl Folder for ModelFolder {
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
+        let has_mutexes = self.controls().mutexes.is_some();
+        // Unless a model races the check for lost files, only one thread uses the identity file.
+        // Mutexes for reading it would only add equivalent executions.
+        if name == IDENTITY && has_mutexes && self.controls().racing_names.is_none() {
+            self.access(&[])?;
+            return self.disk.open(name);
+        }
         self.access(&[Object::Name(name)])?;
         Ok(self.opened(name, self.disk.open(name)?))
-    }
-
-    fn length_of(&self, name: &str) -> io::Result<u64> {
-        // Unless a model races the check for lost files, only one thread uses the identity file.
-        let is_shared = name != IDENTITY || self.controls().racing_names.is_some();
-        self.access(is_shared.then_some(Object::Name(name)).as_slice())?;
-        self.disk.length_of(name)
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
