@@ -3,13 +3,16 @@
 //! Proposals also arrive on the node's socket, so its thread has only one thing to wait for. A
 //! second thread or a channel would add a hand-off to every message. Messages that one step sends
 //! to the same node share a datagram if they fit.
+//!
+//! Replies return through a channel of std. A crossbeam channel yields the CPU before it sleeps,
+//! which costs raft-rs much of its throughput on busy cores, and gains nothing on idle ones.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use protobuf::{CodedInputStream, Message as _};
 use raft::eraftpb::Message;
 use rustix::net::{RecvFlags, recv, sockopt};
@@ -56,8 +59,8 @@ impl Udp {
         let sockets: Vec<UdpSocket> = (0..NODES).map(|_| socket().expect("a socket")).collect();
         let address = |socket: &UdpSocket| socket.local_addr().expect("an address");
         let members: Vec<SocketAddr> = sockets.iter().map(address).collect();
-        let (reply, replies) = unbounded();
-        let (elected, leader) = bounded(1);
+        let (reply, replies) = channel();
+        let (elected, leader) = channel();
         let run = |(id, socket): (u64, UdpSocket)| {
             let mut member = Member {
                 id,
