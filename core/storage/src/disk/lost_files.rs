@@ -7,7 +7,7 @@
 //!
 //! | lost file | reaction |
 //! |---|---|
-//! | the directory or `biglock.writes` | the node stops, because another process could start there |
+//! | the directory or `biglock.writes` | the node stops, since another process could start there |
 //! | the active segment | a warning; the next write starts a new segment |
 //! | an older segment that a restart needs, or the snapshot | a warning, until the next snapshot |
 //! | the identity | a warning; it is rewritten after the next snapshot's record |
