@@ -1,11 +1,11 @@
 //! `WithSnapshotFiles`: the snapshots of another storage are in files.
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 use biglock::kv::{Command, KvStore};
-use biglock::raft::{Identity, StorageId, Stored};
+use biglock::raft::{Identity, SnapshotHead, StorageId, Stored};
 use biglock::{Clock, Config, DiskStorage, LocalNetwork, StartError, Storage, WithSnapshotFiles};
 use biglock_doubles::manual_time::tick;
 use biglock_doubles::watchdog::start_node;
@@ -89,4 +89,30 @@ fn a_node_does_not_start_after_the_wrapper_was_removed() {
     let refusal = run(log.clone(), "x").unwrap_err().to_string();
     assert!(refusal.contains("wrap it again"), "{refusal}");
     assert_eq!(run(with_files(&log, folder.path()), "b").unwrap(), "ab");
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs a Unix")]
+fn a_snapshot_is_saved_at_the_path_of_a_directory_that_is_replaced_meanwhile() {
+    let (log, root) = (SharedStorage::default(), folder());
+    let [path, moved] = ["snapshots", "moved"].map(|name| root.path().join(name));
+    run(with_files(&log, &path), "a").unwrap();
+    let snapshot = log.stored().snapshot.clone().unwrap();
+    let head = SnapshotHead {
+        last: snapshot.last,
+        time: snapshot.time,
+        members: snapshot.members,
+        length: 0,
+    };
+    let mut storage = with_files(&log, &path);
+    let store = storage.snapshot_store().unwrap();
+    let mut data = store.open(head.last).unwrap();
+    let saved = store.save(&head, &mut |output| {
+        io::copy(&mut data, output)?;
+        fs::rename(&path, &moved)?;
+        fs::create_dir(&path)
+    });
+    saved.unwrap();
+    drop((data, storage));
+    assert_eq!(run(with_files(&log, &path), "b").unwrap(), "ab");
 }

@@ -75,6 +75,24 @@ fn the_log_takes_the_room_of_a_snapshot_that_is_being_received() {
     store.complete(&head(8 * BLOCK)).unwrap();
 }
 
+#[test]
+fn a_deleted_snapshot_whose_copy_does_not_fit_is_refused() {
+    let (disk, mut storage) = lived(ONE, 2);
+    storage.shared.sizes.headroom = BLOCK as u64;
+    let (store, before) = (storage.snapshot_store().unwrap(), disk.names().unwrap());
+    let (data, room) = (vec![7; 8 * BLOCK], Some(15 * BLOCK));
+    disk.limit(room);
+    disk.delete_before_rename(0);
+    let save = || store.save(&head(0), &mut |output| output.write_all(&data));
+    let error = save().unwrap_err();
+    assert!(error.is_refusal() && !disk.awaits_rename(), "{error}");
+    assert_eq!((disk.names().unwrap(), disk.room()), (before, room));
+
+    storage.write(&outside(), long_entry()).unwrap();
+    assert_eq!(last_index_after_a_crash(&disk), 2);
+    assert_eq!(save().unwrap(), data.len() as u64);
+}
+
 /// A slow backup keeps its snapshot open while later ones replace it.
 #[test]
 fn the_log_takes_the_room_of_a_replaced_snapshot_that_is_read() {
