@@ -138,7 +138,7 @@ fn list_unused(folder: &Path) -> anyhow::Result<Vec<OsString>> {
 pub fn next_steps(id: NodeId, folder: &Path) -> String {
     format!(
         "Start {id} with `--data {}`, `--require-data` and only itself in `--peers`. Then start \
-         each other node with `--join`, a new ID and a new data directory, and add it as a member.",
+         each other node with `--join` and a new data directory, and add it as a member.",
         shell::path(folder)
     )
 }
