@@ -68,11 +68,22 @@ pub(super) fn read(folder: &dyn Folder, node: NodeId) -> Result<Option<Identity>
     decode(&bytes, &path, node).map(Some)
 }
 
-/// Whether the file has a valid checksum. Fails if the file is missing.
-pub(super) fn is_intact(folder: &dyn Folder) -> io::Result<bool> {
+/// The checksum of the whole file for one identity. It tells that file from a damaged or outdated
+/// copy, and from the file of another data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Fingerprint(u32);
+
+impl Fingerprint {
+    pub(super) fn of(node: NodeId, identity: &Identity) -> Fingerprint {
+        Fingerprint(checksum_of(0, &encode(node, identity)))
+    }
+}
+
+/// Whether the file has the expected content. Fails if the file is missing.
+pub(super) fn is_intact(folder: &dyn Folder, expected: Fingerprint) -> io::Result<bool> {
     let mut bytes = Vec::new();
     folder.open(FILE)?.read_to_end(&mut bytes)?;
-    Ok(split(&bytes).is_some_and(|(_, checksum, payload)| checksum == checksum_of(0, payload)))
+    Ok(Fingerprint(checksum_of(0, &bytes)) == expected)
 }
 
 /// Reads the identity of a stopped node, if its file is intact. Needs no write access.
@@ -100,6 +111,12 @@ fn damaged(path: &Path, what: impl Display) -> StorageError {
          its data; otherwise {REPLACE}"
     );
     StorageError::with_remedy(problem, &remedy)
+}
+
+fn encode(node: NodeId, identity: &Identity) -> Vec<u8> {
+    let payload = codec::encode(&(node, identity));
+    let checksum = checksum_of(0, &payload).to_be_bytes();
+    [MAGIC.as_slice(), &[VERSION], &checksum, &payload].concat()
 }
 
 fn decode(bytes: &[u8], path: &Path, node: NodeId) -> Result<Identity, StorageError> {
@@ -148,11 +165,8 @@ pub(super) fn write(shared: &Shared, node: NodeId, identity: &Identity) -> io::R
 /// Writes and fsyncs a new file, and renames it. The old file stays intact if this fails. The inner
 /// result is that of the directory fsync after the rename.
 fn replace(shared: &Shared, node: NodeId, identity: &Identity) -> io::Result<io::Result<()>> {
-    let payload = codec::encode(&(node, identity));
-    let checksum = checksum_of(0, &payload).to_be_bytes();
-    let bytes = [MAGIC.as_slice(), &[VERSION], &checksum, &payload].concat();
     let mut file = shared.folder.create(UNFINISHED)?;
-    file.write_at(0, &bytes)?;
+    file.write_at(0, &encode(node, identity))?;
     file.sync()?;
     let synced = shared.rename_durably(|| shared.folder.rename(UNFINISHED, FILE))?;
     Ok(mark_if_failed(&*shared.folder, synced))

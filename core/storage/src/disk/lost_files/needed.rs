@@ -6,7 +6,7 @@ use biglock_raft::Position;
 
 use crate::SnapshotStore;
 use crate::disk::files::{FileId, Folder, is_missing};
-use crate::disk::identity;
+use crate::disk::identity::{self, Fingerprint};
 use crate::disk::log::record::{HEADER, Header};
 use crate::disk::log::segment::{self, PRELUDE, Segment};
 use crate::disk::shared::Shared;
@@ -25,7 +25,7 @@ pub(crate) enum Loss {
 pub(crate) enum NeededFile {
     Segment(NeededSegment),
     Snapshot(Position),
-    Identity,
+    Identity(Fingerprint),
 }
 
 impl NeededFile {
@@ -33,7 +33,7 @@ impl NeededFile {
         match self {
             NeededFile::Segment(needed) => segment::name(needed.first),
             NeededFile::Snapshot(last) => format::name(*last, COMPLETE),
-            NeededFile::Identity => identity::FILE.into(),
+            NeededFile::Identity(_) => identity::FILE.into(),
         }
     }
 
@@ -47,8 +47,12 @@ impl NeededFile {
     }
 
     /// Like `find_loss`, but also reads the identity, or the beginning of the snapshot. This finds
-    /// a file that was cut short, or emptied while it was written. The routine check does not open
-    /// these files, because on Windows it would have to wait for a program that is copying them.
+    /// a different identity, and a file that was cut short, or emptied while it was written. The
+    /// routine check does not open these files, because on Windows it would have to wait for a
+    /// program that is copying them.
+    ///
+    /// An identity that the storage updates during the check also counts as different. That can
+    /// prolong a warning by one check.
     pub(crate) fn find_loss_by_reading(&self, shared: &Shared) -> io::Result<Option<Loss>> {
         match self {
             NeededFile::Segment(_) => self.find_loss(&*shared.folder),
@@ -56,7 +60,9 @@ impl NeededFile {
                 let opened = Snapshots::new(shared).open(*last);
                 loss_unless(Ok(opened.is_ok_and(|mut data| data.read(&mut [0]).is_ok())))
             }
-            NeededFile::Identity => loss_unless(identity::is_intact(&*shared.folder)),
+            NeededFile::Identity(expected) => {
+                loss_unless(identity::is_intact(&*shared.folder, *expected))
+            }
         }
     }
 }

@@ -7,6 +7,7 @@ use std::{io, mem};
 use biglock_raft::Position;
 
 use super::needed::{Loss, NeededFile, NeededSegment};
+use crate::disk::identity::Fingerprint;
 use crate::disk::log::index::Index;
 
 /// A warning is repeated after this many checks. A node checks once a second.
@@ -33,9 +34,24 @@ pub(crate) enum IdentityFile {
     /// The node has not asked for an identity, so a restart does not need the file.
     #[default]
     Unused,
-    Written,
+    Written(Fingerprint),
     /// The file was lost. Its replacement may be visible already, but is not known to be durable.
-    Lost,
+    Lost(Fingerprint),
+}
+
+impl IdentityFile {
+    fn needed(self) -> Option<NeededFile> {
+        match self {
+            IdentityFile::Unused => None,
+            IdentityFile::Written(expected) | IdentityFile::Lost(expected) => {
+                Some(NeededFile::Identity(expected))
+            }
+        }
+    }
+
+    fn is_lost(self) -> bool {
+        matches!(self, IdentityFile::Lost(_))
+    }
 }
 
 /// A file, and the result of [`NeededFile::find_loss`].
@@ -105,14 +121,14 @@ impl FileWatch {
 
     /// Whether a check may have something to report even if it finds all files.
     pub(super) fn knows_of_loss(&self) -> bool {
-        self.has_warned() || self.identity == IdentityFile::Lost
+        self.has_warned() || self.identity.is_lost()
     }
 
     /// Returns the files to look at.
     pub(super) fn begin_check(&mut self) -> Vec<NeededFile> {
         let mut files = Vec::from_iter(self.segments.iter().copied().map(NeededFile::Segment));
         files.extend(self.snapshot.map(NeededFile::Snapshot));
-        files.extend((self.identity != IdentityFile::Unused).then_some(NeededFile::Identity));
+        files.extend(self.identity.needed());
         let mut newest_first = self.segments.iter_mut().rev();
         if let Some(active) = newest_first.next() {
             active.checked_record = active.last_record;
@@ -128,7 +144,7 @@ impl FileWatch {
     /// moved on to a new segment or snapshot, and deleted the old one. The check has not seen the
     /// new file, though, so the all-clear waits for a check that finds every file it looks for.
     pub(super) fn end_check(&mut self, findings: &[Finding]) -> Option<Report> {
-        let (mut lost_snapshot, mut lacks_identity) = (None, self.identity == IdentityFile::Lost);
+        let (mut lost_snapshot, mut lacks_identity) = (None, self.identity.is_lost());
         for (file, found) in findings {
             let Ok(Some(loss)) = found else {
                 continue;
@@ -138,13 +154,13 @@ impl FileWatch {
                 NeededFile::Snapshot(last) => {
                     lost_snapshot = self.snapshot.filter(|now| now == last)
                 }
-                NeededFile::Identity => lacks_identity = true,
+                NeededFile::Identity(_) => lacks_identity = true,
             }
         }
         let lost_segments = self.segments.iter().filter(|known| known.loss.is_some());
         let mut lost = (lost_segments.copied().map(NeededFile::Segment))
             .chain(lost_snapshot.map(NeededFile::Snapshot))
-            .chain(lacks_identity.then_some(NeededFile::Identity));
+            .chain(self.identity.needed().filter(|_| lacks_identity));
         let Some(file) = lost.next() else {
             let is_repaired = all_are_intact(findings) && mem::take(&mut self.failed_checks) > 0;
             return is_repaired.then_some(Report::Repaired);

@@ -3,7 +3,7 @@
 use std::{io, mem};
 
 use super::DiskStorage;
-use crate::disk::identity;
+use crate::disk::identity::{self, Fingerprint};
 use crate::disk::lost_files::{IdentityFile, NeededFile};
 use crate::disk::space::shortage::with_room;
 
@@ -13,13 +13,14 @@ impl DiskStorage {
         let Some(identity) = self.identity.clone() else {
             return Ok(());
         };
+        let new = Fingerprint::of(self.state.node, &identity);
         // The new file is visible before it is durable, which must not end a warning.
         if self.identity_is_lost() {
-            self.watch_identity(IdentityFile::Lost);
+            self.watch_identity(IdentityFile::Lost(new));
         }
         let (shared, node) = (&self.shared, self.state.node);
         with_room(shared, || identity::write(shared, node, &identity))?;
-        self.watch_identity(IdentityFile::Written);
+        self.watch_identity(IdentityFile::Written(new));
         Ok(())
     }
 
@@ -42,11 +43,11 @@ impl DiskStorage {
     fn identity_is_lost(&self) -> bool {
         match self.identity_file {
             IdentityFile::Unused => false,
-            IdentityFile::Written => {
-                let found = NeededFile::Identity.find_loss_by_reading(&self.shared);
+            IdentityFile::Written(expected) => {
+                let found = NeededFile::Identity(expected).find_loss_by_reading(&self.shared);
                 matches!(found, Ok(Some(_)))
             }
-            IdentityFile::Lost => true,
+            IdentityFile::Lost(_) => true,
         }
     }
 

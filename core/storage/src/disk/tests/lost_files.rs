@@ -1,6 +1,6 @@
 //! Another program changes the files of an open storage.
 
-use biglock_raft::{PartialSnapshot, SnapshotHead};
+use biglock_raft::{ClusterId, Identity, PartialSnapshot, Registry, SnapshotHead, StorageId};
 
 use super::super::snapshot::format;
 use super::super::{identity, lost_files};
@@ -224,6 +224,52 @@ fn a_file_that_comes_back_incomplete_gets_no_all_clear() {
             assert!(warns(&storage), "{name}");
             storage.write(&outside(), life().remove(9)).unwrap();
             assert!(!warns(&storage) && has_durable_identity(&disk, &storage));
+        }
+    }
+}
+
+fn registration(index: u64) -> Batch {
+    let registry = Registry {
+        cluster: ClusterId(7),
+        folders: Default::default(),
+    };
+    let mut batch = vote(1);
+    batch.registry = Some((index, registry));
+    batch
+}
+
+/// An operator may take the missing file from another member, or from a copy of the directory.
+#[test]
+fn only_the_current_identity_ends_a_warning() {
+    type Change = fn(&mut NodeId, &mut Identity);
+    let copies: [(&str, Change); 4] = [
+        ("current", |_, _| {}),
+        ("outdated", |_, identity| identity.registry = None),
+        ("of another node", |node, _| node.0 += 1),
+        ("of another directory", |_, identity| {
+            identity.folder = StorageId(9)
+        }),
+    ];
+    let repairs = [vote(1).with_snapshot(snapshot(1, 1, 10)), registration(2)];
+    for (copy, change) in copies {
+        for (repair, restarts) in repairs.iter().flat_map(|it| [(it, false), (it, true)]) {
+            let (disk, mut storage) = lived_with_identity(ONE, 3);
+            storage.write(&outside(), registration(1)).unwrap();
+            if restarts {
+                drop(storage);
+                storage = open(&disk).unwrap();
+                storage.identity(&outside()).unwrap();
+            }
+            disk.remove(identity::FILE).unwrap();
+            assert!(warns(&storage));
+
+            let (mut node, mut content) = (NODE, storage.identity.clone().unwrap());
+            change(&mut node, &mut content);
+            identity::write(&storage.shared, node, &content).unwrap();
+            assert_eq!(warns(&storage), copy != "current", "{copy}");
+            storage.write(&outside(), repair.clone()).unwrap();
+            assert!(has_durable_identity(&disk, &storage), "{copy}");
+            assert!(!warns(&storage), "{copy}");
         }
     }
 }

@@ -70,10 +70,13 @@ pub fn presence(world: &World) {
 
 /// Deletes a file, and runs `check_files` while a snapshot's record repairs the loss. If that check
 /// gives the all-clear, the storage must survive a power failure at that moment.
+///
+/// A lost identity may come back as an outdated copy, and a new registry may repair it instead.
 pub fn all_clear(world: &World) {
     let layout = Layout::Created;
     let mut driver = used(world, layout);
-    driver.run(&[FULL]);
+    let outdated = driver.folder.disk.content(IDENTITY);
+    driver.run(&[Register, FULL]);
     let name = world.choose(driver.folder.list("", ".biglock"));
     driver.run(&[Save(0, 20)]);
     let (folder, disk) = (driver.folder.clone(), driver.folder.disk.clone());
@@ -88,6 +91,13 @@ pub fn all_clear(world: &World) {
         warns(&monitor, outside)
     };
     assert!(check_warns(&mut Outside::caller()), "{name} is not missed");
+    let mut repair: &[Step] = &[Compact(0)];
+    if name == IDENTITY {
+        repair = world.choose([repair, &[Register]]);
+        if world.choose([false, true]) {
+            disk.put(IDENTITY, &outdated);
+        }
+    }
     let mut prefixes = ["log-", "snapshot-", IDENTITY].into_iter();
     driver.folder.controls().racing_names = prefixes.find(|prefix| name.starts_with(prefix));
     driver.folder.controls().synced_name = Some(IDENTITY);
@@ -104,10 +114,10 @@ pub fn all_clear(world: &World) {
             *crashed.lock().unwrap() = Some(disk.state().crashed(|_, _| false));
         }
     });
-    race_and_check(world, driver, &[Compact(0)], move || {
+    race_and_check(world, driver, repair, move || {
         if let Some(disk) = at_all_clear.lock().unwrap().take().map(FakeDisk::new) {
             assert!(
-                disk.file(IDENTITY).is_some(),
+                disk.file(IDENTITY).is_some() && disk.content(IDENTITY) != outdated,
                 "the all-clear comes before the identity"
             );
             let opened =
