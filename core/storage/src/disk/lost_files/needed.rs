@@ -51,8 +51,8 @@ impl NeededFile {
     /// routine check does not open these files, because on Windows it would have to wait for a
     /// program that is copying them.
     ///
-    /// An identity that the storage updates during the check also counts as different. That can
-    /// prolong a warning by one check.
+    /// An identity that the storage is updating also counts as different, until the update is
+    /// durable. A warning about another file can then last that much longer, and name the identity.
     pub(crate) fn find_loss_by_reading(&self, shared: &Shared) -> io::Result<Option<Loss>> {
         match self {
             NeededFile::Segment(_) => self.find_loss(&*shared.folder),
