@@ -132,7 +132,7 @@ fn print_result(found: Found, id: NodeId, into: &Path) -> anyhow::Result<()> {
         "\nIf other data directories survived, recover them too, and use only the newest one of \
          the cluster that has your data; `biglock recover --help` says how to choose. Keep the old \
          directories. Continue only if this directory is the one to use.\n\n\
-         {} Give each of them a new ID, and never start another node of the old cluster.",
+         {} Give each added node a new ID, and never start another node of the old cluster.",
         new_folder::next_steps(id, into)
     )?;
     Ok(())
