@@ -400,3 +400,16 @@ fn a_failed_rewrite_of_the_identity_only_withholds_the_all_clear() {
         assert!(!warns(&storage) && has_durable_identity(&disk, &storage));
     }
 }
+
+#[test]
+fn a_snapshot_repairs_an_identity_that_was_replaced_without_a_warning() {
+    let (disk, mut storage) = lived_with_identity(ONE, 3);
+    let content = storage.identity.clone().unwrap();
+    identity::write(&storage.shared, NodeId(NODE.0 + 1), &content).unwrap();
+    assert!(!has_durable_identity(&disk, &storage));
+
+    let batch = vote(1).with_snapshot(snapshot(1, 1, 10));
+    storage.write(&outside(), batch).unwrap();
+    assert!(has_durable_identity(&disk, &storage));
+    assert!(!warns(&storage));
+}
