@@ -3,7 +3,8 @@
 //! An operation is an API call (`calls`) or an event such as a message or fault (`events`).
 //! `states` lists the starting states. `race` explores every interleaving of a pair until its
 //! threads sleep, and `wake_ups` explores what happens when they wake. Each call checks its own
-//! result.
+//! result. A call may have several critical sections, so a result is right if it was true at some
+//! moment between the first of them and the call's return.
 //!
 //! After every pair, `aftermath` checks these properties. Reachability assertions confirm that each
 //! property is exercised.

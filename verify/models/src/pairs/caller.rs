@@ -49,9 +49,23 @@ impl Caller {
         self.scene.member.host.view()
     }
 
-    /// The state and time when the call first took the node's lock.
+    /// The state and time when the call first took the node's lock. The call may take effect in a
+    /// later critical section, so use this only as a lower bound, and `views` for anything else.
     pub(super) fn begin(&self) -> Moment {
         *self.begin.get().expect("every call takes the lock")
+    }
+
+    /// The node's states from the call's first critical section until now, oldest first. An answer
+    /// is right if it is true in one of them.
+    pub(super) fn views(&self) -> impl DoubleEndedIterator<Item = View> + use<> {
+        self.scene.member.host.views_since(self.begin()).into_iter()
+    }
+
+    /// Makes a further call that does not wait. Returns its result, and the `views` of that call
+    /// alone.
+    pub(super) fn ask<T>(&self, call: fn(&Node) -> T) -> (T, impl Iterator<Item = View> + use<T>) {
+        let caller = Caller::new(&self.scene, self.is_second, self.blocks);
+        (call(self.node()), caller.views())
     }
 
     pub(super) fn waited(&self) -> Duration {
@@ -108,10 +122,11 @@ impl Caller {
         why.to_string()
     }
 
-    /// Checks a `NotLeader` error: it must name the leader that the node knew when the call began.
+    /// Checks a `NotLeader` error: it must name a leader that the node knew during the call, or
+    /// none if the node knew none at some moment.
     pub(super) fn not_leader(&self, leader: Option<NodeId>) {
         assert!(
-            leader == self.begin().view.leader && leader != Some(self.id()),
+            self.views().any(|view| view.leader == leader) && leader != Some(self.id()),
             "a refusal names {leader:?} as the leader, and the node knows another"
         );
     }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use biglock::lock::promise;
 use biglock::node::Reply;
 use biglock::typed::{self, TypedError};
-use biglock::{Bytes, Payload, Proposal, ProposeError, SessionReply, SessionRequest, Undecided};
+use biglock::{
+    Bytes, Payload, Proposal, ProposeError, RoleKind, SessionReply, SessionRequest, Undecided,
+};
 use serde::{Deserialize, Serialize};
 
 use super::caller::{Caller, Outcome};
@@ -124,13 +126,16 @@ async fn call(caller: &Caller, request: SessionRequest) -> Result<(u64, SessionR
     let call = caller.node().call(request.clone());
     let call = call.map_err(|why| caller.not_proposed(None, &why))?;
     let index = call.index();
+    // The node may have been elected, or deposed, between two critical sections of the call.
+    let led = caller.views().rfind(|view| view.role == RoleKind::Leader);
+    let led = led.expect("only a leader accepts a request");
     let reply = if caller.blocks {
         call.wait()
     } else {
         call.await
     };
     if let Err(Undecided::Lost) = reply {
-        let term = caller.begin().view.hard_state.term;
+        let term = led.hard_state.term;
         caller.scene.record().lost_requests.push((index, term));
     }
     let reply = reply.map_err(|why| caller.undecided(None, &why))?;

@@ -6,6 +6,7 @@ use biglock::{
 };
 
 use super::caller::{Caller, Outcome};
+use crate::history::View;
 
 /// Checks the result of a membership change. `has` tests whether a configuration includes the
 /// change.
@@ -136,8 +137,10 @@ async fn transfer_to(caller: &Caller, to: u64, force: bool) -> Outcome {
                 );
             }
             TransferError::Refused(TransferRefused::NotLeader) => {
-                let role = caller.begin().view.role;
-                assert_ne!(role, RoleKind::Leader, "a leader denies that it leads");
+                assert!(
+                    caller.views().any(|view| view.role != RoleKind::Leader),
+                    "a leader denies that it leads"
+                );
             }
             _ => {}
         }
@@ -164,15 +167,15 @@ pub(super) async fn force_transfer(caller: &Caller) -> Outcome {
 pub(super) async fn shutdown(caller: &Caller) -> Outcome {
     let (node, outside) = (caller.node(), &mut Outside::caller());
     let is_handed_over = node.internals().hand_over_leadership(outside);
-    let (view, timeout) = (caller.view(), caller.scene.member.host.election_timeout());
+    let timeout = caller.scene.member.host.election_timeout();
     assert!(
         caller.waited() <= timeout || caller.scene.record().has_timer,
         "a shutdown waits for a successor for longer than an election timeout"
     );
     let led = caller.begin().view.hard_state.term;
+    let has_successor = |view: View| view.leader.is_some_and(|leader| leader != caller.id());
     assert!(
-        !is_handed_over
-            || caller.scene.world.leader_of(view.hard_state.term.0) != Some(caller.id()),
+        !is_handed_over || caller.views().any(has_successor),
         "a hand-over of {led} succeeds, and no other node leads"
     );
     caller.scene.record().is_stopped = true;

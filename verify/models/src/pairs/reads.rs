@@ -1,9 +1,10 @@
 //! Makes the API calls that read, copy or wait for a node's state, and checks their results.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use biglock::backup::{self, BackupError};
-use biglock::{ConfirmError, DiskCondition, Leadership, RoleKind, Stopped, WaitError};
+use biglock::{ConfirmError, DiskCondition, Leadership, Node, RoleKind, Stopped, WaitError};
 use biglock_doubles::SharedStorage;
 
 use super::caller::{Caller, Outcome};
@@ -185,26 +186,39 @@ pub(super) async fn wait_until_stopped(caller: &Caller) -> Outcome {
     Ok(())
 }
 
-/// The values that `is_leader` and `leadership` must return now. A stopped node reports no leader.
-fn reportable(caller: &Caller) -> (bool, Leadership) {
-    let view = caller.view();
+/// The values that `is_leader` and `leadership` return in this state. A stopped node reports no
+/// leader.
+fn reportable(view: View) -> (bool, Leadership) {
     let mut leadership = leadership_of(view);
     leadership.leader.take_if(|_| view.stopped);
     (view.role == RoleKind::Leader && !view.stopped, leadership)
 }
 
-/// Calls the status getters, and compares each result with the node's actual state. The state
-/// cannot change in between, because loom does not switch threads until the next lock request.
+const WRONG: &str = "a report differs from the state of the node";
+
+/// Asserts that `report` is what `expected` gives for one of the `views`.
+fn assert_reports<T: PartialEq + Debug>(
+    (report, views): (T, impl Iterator<Item = View>),
+    expected: fn(View) -> T,
+) {
+    let allowed = Vec::from_iter(views.map(expected));
+    assert!(
+        allowed.contains(&report),
+        "{WRONG}: {report:?} is not in {allowed:?}"
+    );
+}
+
+/// Calls the status getters, and checks that each result describes a single state that the node had
+/// during that call.
 #[allow(deprecated, reason = "the former names are public calls, too")]
 pub(super) async fn reports(caller: &Caller) -> Outcome {
-    const WRONG: &str = "a report differs from the state of the node";
     let node = caller.node();
     // These take no lock.
     assert!(std::ptr::eq(node.internals(), node.engine()), "{WRONG}");
     assert!(node.threads().is_empty(), "a model has no board of threads");
     if caller.blocks {
-        assert_eq!(node.is_leader(), reportable(caller).0, "{WRONG}");
-        assert_eq!(node.leadership(), reportable(caller).1, "{WRONG}");
+        assert_reports(caller.ask(Node::is_leader), |view| reportable(view).0);
+        assert_reports(caller.ask(Node::leadership), |view| reportable(view).1);
         let limit = if caller.is_second {
             node.max_command_bytes()
         } else {
@@ -213,22 +227,17 @@ pub(super) async fn reports(caller: &Caller) -> Outcome {
         assert!((3000..5000).contains(&limit), "{WRONG}");
         return Ok(());
     }
-    let status = node.status();
-    let (view, (leads, leadership)) = (caller.view(), reportable(caller));
-    assert_eq!(
-        (status.role == RoleKind::Leader, status.term, status.leader),
-        (leads, leadership.term, leadership.leader),
-        "{WRONG}"
-    );
-    assert_eq!(
-        [
-            status.last_log.index,
-            status.commit_index,
-            status.applied_index
-        ],
-        [view.last, view.commit, view.applied],
-        "{WRONG}"
-    );
+    let (status, views) = caller.ask(Node::status);
+    let (term, leader) = (status.term, status.leader);
+    let role = (status.role == RoleKind::Leader, Leadership { term, leader });
+    let indexes = [
+        status.last_log.index,
+        status.commit_index,
+        status.applied_index,
+    ];
+    assert_reports(((role, indexes), views), |view| {
+        (reportable(view), [view.last, view.commit, view.applied])
+    });
     let host = &caller.scene.member.host;
     assert!(
         status.mismatches.is_empty()
@@ -236,11 +245,8 @@ pub(super) async fn reports(caller: &Caller) -> Outcome {
             && (status.disk.failed_reads == 0 || host.has_failed()),
         "a node reports a fault that has not happened"
     );
-    let metrics = node.metrics();
-    assert_eq!(
-        (metrics.leads > 0, metrics.applied_index),
-        (reportable(caller).0, caller.view().applied),
-        "{WRONG}"
-    );
+    let (metrics, views) = caller.ask(Node::metrics);
+    let report = (metrics.leads > 0, metrics.applied_index);
+    assert_reports((report, views), |view| (reportable(view).0, view.applied));
     Ok(())
 }

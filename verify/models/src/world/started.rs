@@ -74,7 +74,8 @@ type Injector = Box<dyn FnMut(&'static str, Failure) -> bool + Send>;
 
 #[derive(Default)]
 struct Record {
-    view: Option<View>,
+    /// Each state that the node has had at the start or end of a critical section, oldest first.
+    views: Vec<View>,
     due: Due,
     /// A failure to inject, and the number of eligible calls that will still succeed first.
     planned: Option<(Failure, u32)>,
@@ -114,6 +115,8 @@ pub(crate) struct Moment {
     pub(crate) view: View,
     /// The time on the node's clock.
     pub(crate) now: Time,
+    /// The index of `view` in `Record::views`.
+    position: usize,
 }
 
 /// When each of a node's threads next has work. `Time::ZERO` means now, and `None` means that no
@@ -410,7 +413,12 @@ impl Host {
 
     /// The node's state as of its latest critical section.
     pub(crate) fn view(&self) -> View {
-        self.record().view.expect("a section has run")
+        *self.record().views.last().expect("a section has run")
+    }
+
+    /// The node's states from `moment` until now, oldest first.
+    pub(crate) fn views_since(&self, moment: Moment) -> Vec<View> {
+        self.record().views[moment.position..].to_vec()
     }
 
     /// When each of the node's threads next has work, as of the node's latest critical section.
@@ -572,7 +580,11 @@ impl Observer<NodeState> for Hosted<Watch> {
                 .writing
                 .retain(|(id, _)| *id != thread::current().id());
             let view = View::of(state);
-            (record.view, record.due) = (Some(view), Due::of(state));
+            if record.views.last() != Some(&view) {
+                record.views.push(view);
+            }
+            record.due = Due::of(state);
+            let position = record.views.len() - 1;
             let is_own = |(id, _): &mut (ThreadId, _)| *id == thread::current().id();
             for (_, mark) in record.marks.extract_if(.., is_own) {
                 let facts = self.0.world.facts();
@@ -581,6 +593,7 @@ impl Observer<NodeState> for Hosted<Watch> {
                     led: facts.invariants.latest_led.0,
                     view,
                     now: self.0.clock.now(),
+                    position,
                 });
             }
         }
