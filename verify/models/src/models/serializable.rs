@@ -21,6 +21,9 @@
 //!
 //! The serial orders run the same code as the race, so the comparison cannot find a mistake that
 //! also happens on one thread. The specification is not attached to these nodes.
+//!
+//! Some interrupted races are exempt from the comparison, and only `claims` checks them. The goal
+//! `COMPARED` and the limit `NOT_COMPARED` count both kinds for the result table.
 
 mod calls;
 mod cases;
@@ -39,6 +42,8 @@ mod serial;
 mod states;
 mod subject;
 
+use biglock_verify_report::report::{COMPARED, NOT_COMPARED};
+
 use self::cases::Case;
 use self::comparison::{AT_IO, ORDER_MATTERS, WITHIN_STEP, compare};
 use self::states::{Origin, State};
@@ -49,7 +54,7 @@ use crate::world::World;
 const SERIALIZABLE: Model = Model {
     threads: 2,
     start: Start::Free,
-    goals: &[AT_IO, WITHIN_STEP, ORDER_MATTERS],
+    goals: &[AT_IO, WITHIN_STEP, ORDER_MATTERS, COMPARED],
     ..Model::about(Topic::Lock, &["lock-2", "lock-3", "lock-5"])
 };
 
@@ -60,7 +65,7 @@ macro_rules! models {
     ($($name:literal, $states:ident, $text:literal;)*) => {&[
         $(Model {
             name: concat!("serializable-", $name),
-            property: concat!("each race has the outcome of some serial order on ", $text),
+            property: concat!("each compared race has the outcome of some serial order on ", $text),
             body: |world| check(world, states::$states.iter().flat_map(State::listed)),
             ..SERIALIZABLE
         },)*
@@ -68,7 +73,8 @@ macro_rules! models {
         isolation::ISOLATED_NODE,
         $(Model {
             name: concat!("wider-settings-", $name),
-            property: concat!("with other settings, each race is serializable on ", $text),
+            property: concat!("with other settings, each compared race is serializable on ",
+                $text),
             size: Size::Larger,
             body: |world| check(world, states::$states.iter().flat_map(State::unlisted)),
             ..SERIALIZABLE
@@ -93,7 +99,11 @@ fn check(world: &World, origins: impl Iterator<Item = Origin>) {
     check_claims(case, &subject);
     let interruption = subject.schedule.interruption();
     if let Some(interruption) = interruption {
-        unrecorded(|| compare(world, case, &subject, interruption));
+        if unrecorded(|| compare(world, case, &subject, interruption)) {
+            world.reached(COMPARED);
+        } else {
+            world.run.record_limit(NOT_COMPARED);
+        }
         check_claims(case, &subject);
     }
     subject.stop();

@@ -182,7 +182,7 @@ fn others(kinds: [(&[&ModelRow], &str, &str); 4]) -> Option<String> {
 mod tests {
     use super::*;
     use crate::output::layout::assert_fits;
-    use crate::table::{Searched, Size, model_table};
+    use crate::table::{COMPARED, NOT_COMPARED, Searched, Size, model_table};
 
     fn row(name: &str, level: &str) -> ModelRow {
         ModelRow {
@@ -316,6 +316,21 @@ mod tests {
         ] {
             assert!(text.contains("stops at a sleep"), "{text}");
         }
+    }
+
+    #[test]
+    fn a_serializability_model_says_how_many_executions_it_compared() {
+        let mut rows = [row("serializable-a", "threads")];
+        assert!(!model_table(&rows).contains("compared"));
+        rows[0].goals.insert(COMPARED.into(), 20_000);
+        rows[0].bounds.insert(NOT_COMPARED.into(), 7);
+        let table = model_table(&rows);
+        let counts = "executions: 20,000 compared, 7 exempt, 29,993 already serial";
+        assert!(table.contains(counts), "{table}");
+        assert!(!is_partial(&rows[0]));
+        // The failing execution belongs to none of the three groups.
+        rows[0].fail("no serial order explains this race");
+        assert!(!model_table(&rows).contains("already serial"));
     }
 
     #[test]

@@ -20,16 +20,17 @@ pub(super) const ORDER_MATTERS: &str = "another serial order has a different out
 const DIFFERENCES_SHOWN: usize = 3;
 
 /// Fails unless some serial order of the inputs has the outcome that the race left in `subject`.
+/// Returns false if the race is exempt from that requirement.
 pub(super) fn compare(
     world: &World,
     case: &Rc<Case>,
     subject: &Subject,
     interruption: Interruption,
-) {
+) -> bool {
     let (goal, ahead) = match interruption {
-        Interruption::AtIo if !case.is_atomic => return,
+        Interruption::AtIo if !case.is_atomic => return false,
         // What a full disk refuses depends on which changes share a batch with a snapshot.
-        Interruption::AtIo if subject.fakes.record().has_refused => return,
+        Interruption::AtIo if subject.fakes.record().has_refused => return false,
         Interruption::AtIo => (AT_IO, None),
         Interruption::WithinStep => (WITHIN_STEP, subject.schedule.ahead()),
     };
@@ -43,10 +44,19 @@ pub(super) fn compare(
     // of that, and so must not take effect first.
     let may_begin = |side: Side| ahead.is_none_or(|ahead| side == ahead);
     let mut allowed = orders.iter().filter(|order| may_begin(order.first));
-    if allowed.any(|order| order.outcome.explains(&outcome))
-        || only_delays_replication(case, subject, &outcome, &orders)
-    {
-        return;
+    if allowed.any(|order| order.outcome.explains(&outcome)) {
+        return true;
+    }
+    if may_delay_replication(case, subject) {
+        // On a leader, such a delay decides which replies arrive in a sequence, and so everything
+        // after them. Only the checks in `claims` apply there.
+        let has_led = subject.locals().known.leadership.leader == Some(OWN);
+        if has_led && matches!(case.inputs[1], Input::Sequence(_)) {
+            return false;
+        }
+        if outcome.is_mixture_of(&Vec::from_iter(orders.iter().map(|order| &order.outcome))) {
+            return true;
+        }
     }
     let [a, b] = SIDES.map(|side| {
         if may_begin(side) {
@@ -59,29 +69,16 @@ pub(super) fn compare(
     panic!("no serial order explains this race. {case}. {a}. {b}");
 }
 
-/// The weaker test for a step that was interrupted after it recorded an entry or a match index.
+/// Whether a step was interrupted after it recorded an entry or a match index. The race then gets a
+/// weaker test.
 ///
 /// Such a step may safely draw its conclusions later. For example, a leader could record a match
 /// index in one critical section, and recompute its commit index in another. That is not
 /// serializable, because a read in between gets the old commit index, but it only delays progress.
-fn only_delays_replication(
-    case: &Case,
-    subject: &Subject,
-    outcome: &Outcome,
-    orders: &[Order],
-) -> bool {
+fn may_delay_replication(case: &Case, subject: &Subject) -> bool {
     let is_half_done = subject.schedule.record().is_half_done;
     let mut inputs = case.inputs.iter().zip(is_half_done);
-    if !inputs.any(|(input, is_half_done)| is_half_done && input.replicates()) {
-        return false;
-    }
-    // On a leader, such a delay decides which replies arrive in a sequence, and so everything after
-    // them. Only the checks in `claims` apply there.
-    let has_led = subject.locals().known.leadership.leader == Some(OWN);
-    if has_led && matches!(case.inputs[1], Input::Sequence(_)) {
-        return true;
-    }
-    outcome.is_mixture_of(&Vec::from_iter(orders.iter().map(|order| &order.outcome)))
+    inputs.any(|(input, is_half_done)| is_half_done && input.replicates())
 }
 
 /// Describes how `outcome` differs from the closest of the orders that begin with `first`.
