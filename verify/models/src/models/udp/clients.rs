@@ -14,6 +14,7 @@ use biglock_udp::codec::{
 };
 use bytes::Bytes;
 
+use super::envelope::{self, ANSWER, PAYLOAD, QUESTION};
 use super::network::{
     CLIENT, CONGESTED, DUPLICATED, Fault, LONG, LOST, NOT_SENT, Network, REORDERED, bytes,
 };
@@ -60,11 +61,15 @@ pub(super) struct Client {
     /// The reply fragments received so far, keyed by client address and transfer ID, then by index.
     fragments: BTreeMap<(SocketAddr, u64), BTreeMap<u32, Vec<u8>>>,
     replies: Vec<ClientReply>,
+    /// If the node has keys: its latest ticket, and the sequence number of the latest datagram that
+    /// this client has sent.
+    ticket: [u8; 12],
+    number: u64,
 }
 
 impl Client {
     pub(super) fn new(net: Network) -> Client {
-        Client {
+        let mut client = Client {
             net,
             address: address(CLIENT),
             id: CLIENT,
@@ -75,6 +80,23 @@ impl Client {
             transfer: 0,
             fragments: BTreeMap::new(),
             replies: Vec::new(),
+            ticket: [0; 12],
+            number: 0,
+        };
+        client.fetch_ticket();
+        client
+    }
+
+    /// Asks a node with keys for a fresh ticket. Only the node's receiver runs.
+    pub(super) fn fetch_ticket(&mut self) {
+        let process = self.net.process(1);
+        if process.config().keys.is_some() {
+            self.ticket = [0; 12];
+            let question = self.datagram(QUESTION, &[0; 8]);
+            process.record().arrived.push_back(question);
+            self.net.peers[0].receive();
+            let answer = process.record().sent.pop();
+            self.receive(answer.expect("a request for a ticket gets no answer"));
         }
     }
 
@@ -107,9 +129,20 @@ impl Client {
         self.open_session()
     }
 
+    /// Builds a datagram to the node. If the node has keys, it has an envelope of the given kind.
+    fn datagram(&mut self, kind: u8, content: &[u8]) -> Datagram {
+        self.number += 1;
+        let bytes = match self.net.process(1).config().keys {
+            Some(_) => envelope::seal(kind, &self.ticket, self.number, content),
+            None => content.into(),
+        };
+        let (from, to) = (self.address, address(1));
+        Datagram { from, to, bytes }
+    }
+
     fn send(&mut self, bytes: &[u8]) {
-        let (from, to, bytes) = (self.address, address(1), bytes.into());
-        self.net.in_flight.push_back(Datagram { from, to, bytes });
+        let datagram = self.datagram(PAYLOAD, bytes);
+        self.net.in_flight.push_back(datagram);
     }
 
     fn send_part(&mut self, part: Part<'_>) {
@@ -152,12 +185,30 @@ impl Client {
         }
     }
 
-    fn receive(&mut self, Datagram { from, to, bytes }: Datagram) {
+    fn receive(
+        &mut self,
+        Datagram {
+            from,
+            to,
+            mut bytes,
+        }: Datagram,
+    ) {
         assert_eq!(
             (from, to),
             (address(1), self.address),
             "a reply takes the way of its request"
         );
+        if let Some(opened) = envelope::open(&bytes) {
+            self.ticket = opened.ticket;
+            if opened.kind == QUESTION {
+                let answer = self.datagram(ANSWER, opened.number);
+                self.net.in_flight.push_back(answer);
+            }
+            if opened.kind != PAYLOAD {
+                return;
+            }
+            bytes = envelope::with_padding(opened.content);
+        }
         match codec::decode_part(&bytes, CLUSTER).expect("a node sends valid datagrams") {
             None => {
                 let reply = codec::decode_client_reply(&bytes, CLUSTER);
@@ -228,6 +279,24 @@ impl Client {
             "the replies to a request differ"
         );
         Some(first.outcome.clone())
+    }
+
+    /// Delivers datagrams until none is in flight, without advancing time. Datagrams for machines
+    /// that the model does not have are lost.
+    pub(super) fn exchange(&mut self) {
+        while self.net.step() {
+            for datagram in std::mem::take(&mut self.net.elsewhere) {
+                if datagram.to == self.address {
+                    self.receive(datagram);
+                }
+            }
+        }
+    }
+
+    /// Removes the replies to request `xid` that have arrived, and returns their outcomes.
+    pub(super) fn take_outcomes(&mut self, xid: u64) -> Vec<Outcome> {
+        let replies = self.replies.extract_if(.., |reply| reply.xid == xid);
+        replies.map(|reply| reply.outcome).collect()
     }
 
     /// Sends a request once, and returns the immediate reply. Returns `None` if the reply is not

@@ -8,7 +8,8 @@ use biglock_udp::codec::{
     STATUS_DATAGRAM,
 };
 
-use super::process::{CLUSTER, KEY, LONGEST, address, config};
+use super::envelope::seal;
+use super::process::{CLUSTER, LONGEST, address, config};
 use super::single::{Single, encode_message, encode_part, fragment};
 use super::{CHECKED, PLAIN, members_with};
 use crate::harness::Model;
@@ -169,15 +170,6 @@ fn malformed(world: &World) {
         "invalid datagram {case} has an effect"
     );
     world.reached(CHECKED);
-}
-
-/// Wraps `content` in an authentication envelope from a sender with process ID 9. This follows the
-/// format in the `codec` documentation, independently of the production encoder.
-fn seal(kind: u8, ticket: &[u8], number: u64, content: &[u8]) -> Vec<u8> {
-    let (own, number) = ([0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 1], number.to_be_bytes());
-    let signed = [&[130, kind][..], &own, ticket, &number, content].concat();
-    let key = blake3::derive_key("biglock 2026-12-22 keyed hash of datagrams", KEY.as_bytes());
-    [&signed[..], blake3::keyed_hash(&key, &signed).as_bytes()].concat()
 }
 
 fn status(world: &World) {

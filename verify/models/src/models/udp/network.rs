@@ -13,6 +13,7 @@ use biglock_udp::internals::{Lookup, ProcessChecks, Receiver, Sender};
 use bytes::Bytes;
 
 use super::EMPTY;
+use super::envelope::{self, PAYLOAD};
 use super::process::{CLUSTER, Datagram, Process, RECEIVE_BUFFER, address, config};
 use crate::world::{World, at, message};
 
@@ -180,10 +181,9 @@ fn is_long(message: &Message) -> bool {
 
 /// The datagram without its authentication envelope. `None` if it only asks for or issues a ticket.
 fn content(datagram: &Datagram) -> Option<&[u8]> {
-    match &datagram.bytes[..] {
-        sealed @ [130, 0, ..] => Some(&sealed[34..sealed.len() - 32]),
-        [130, ..] => None,
-        plain => Some(plain),
+    match envelope::open(&datagram.bytes) {
+        Some(opened) => (opened.kind == PAYLOAD).then_some(opened.content),
+        None => Some(&datagram.bytes),
     }
 }
 

@@ -3,6 +3,13 @@
 //!
 //! Two requests cannot race directly, because a single thread receives them all. Instead, an
 //! earlier request leaves work for the other threads, which then race with the receiver.
+//!
+//! [`events`] races the transport's own events, such as the end of a DNS lookup, with each other
+//! and with the requests. After every race, [`service`] checks that the node still serves clients.
+
+mod cluster;
+mod events;
+mod service;
 
 use std::time::Duration;
 
@@ -12,6 +19,8 @@ use biglock_udp::codec::{self, AnyAsk, ClientReply, Outcome, Refused};
 use biglock_udp::internals::{Lookup, Sender};
 use bytes::Bytes;
 
+use self::cluster::REPLAY;
+use self::service::NEW_BACKUP;
 use super::Shared;
 use super::clients::{Client, command, done};
 use super::network::{LONG, Network, bytes};
@@ -66,6 +75,41 @@ pub(crate) const MODELS: &[Model] = &[
         body: |world| run(world, State::Follower, |_| true),
         ..PAIRS
     },
+    Model {
+        name: "pairs-udp-events",
+        property: "after two events, a node reaches members, refuses replays and serves clients",
+        goals: &[
+            events::LOOKUP_ENDS,
+            events::RELOAD,
+            events::PERIOD_ENDS,
+            events::BACKUP_STARTS,
+            REPLAY,
+            NEW_BACKUP,
+        ],
+        body: events::main_pairs,
+        ..PAIRS
+    },
+    Model {
+        name: "pairs-udp-leader-events",
+        property: "a leader works as before after any two events or requests, with or without keys",
+        size: Size::Larger,
+        goals: &[
+            events::LOOKUP_ENDS,
+            events::BACKUP_STARTS,
+            REPLAY,
+            NEW_BACKUP,
+        ],
+        body: |world| events::all_pairs(world, &events::LEADERS),
+        ..PAIRS
+    },
+    Model {
+        name: "pairs-udp-follower-events",
+        property: "a follower works as before after any two events or requests, also at its start",
+        size: Size::Larger,
+        goals: &[events::LOOKUP_ENDS, events::PERIOD_ENDS, REPLAY],
+        body: |world| events::all_pairs(world, &events::FOLLOWERS),
+        ..PAIRS
+    },
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -94,6 +138,11 @@ struct Request {
 impl Request {
     fn is_for_backup(&self) -> bool {
         matches!((self.ask)(0), AnyAsk::Backup { .. })
+    }
+
+    /// Whether a follower answers only after its leader has.
+    fn is_read(&self) -> bool {
+        matches!((self.ask)(0), AnyAsk::Read(_) | AnyAsk::Members)
     }
 }
 
@@ -221,9 +270,9 @@ fn work(process: &Process) {
 /// Puts a request into the socket of the node.
 fn arrive(client: &mut Client, xid: u64, ask: &AnyAsk) {
     client.request(xid, ask);
-    let process = client.net.process(1);
-    let datagrams = client.net.in_flight.drain(..);
-    process.record().arrived.extend(datagrams);
+    for datagram in std::mem::take(&mut client.net.in_flight) {
+        client.net.deliver(datagram, false);
+    }
 }
 
 /// Returns the thread that performs `event`, or `None` if that thread would have no work.
@@ -296,7 +345,7 @@ fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
     work(&process);
     let peer = &mut client.net.peers[0];
     (peer.receiver, peer.sender) = (receiver.take(), sender.take());
-    check(world, &mut client, (state, event), &asked);
+    check(world, (&mut client, session), (state, event), &asked);
 }
 
 /// Checks that a delayed duplicate of one client's request does not affect a later client.
@@ -359,30 +408,12 @@ fn late_copies(world: &World) {
         ),
     };
     fitting(own, outcome);
-    let mut whole = Vec::new();
-    for xid in 11.. {
-        let (number, offset, length) = (RUNNING, whole.len() as u64, 1000);
-        send(
-            &mut client,
-            xid,
-            &AnyAsk::Backup {
-                number,
-                offset,
-                length,
-            },
-        );
-        let Outcome::Value(reply) = fitting(&RUNNING_CHUNK, settle(&mut client, xid)) else {
-            unreachable!("a chunk is a value");
-        };
-        let reply = biglock::codec::decode::<(u32, u64, Bytes)>(&reply);
-        let (_, total, part) = reply.expect("the reply is a chunk");
-        whole.extend_from_slice(&part);
-        if part.is_empty() || whole.len() as u64 >= total {
-            break;
-        }
-        world.reached("a later chunk");
-    }
-    backup::verify(&whole[..]).expect("the chunks are the whole backup");
+    let mut xid = 10;
+    service::download(world, RUNNING, |ask| {
+        xid += 1;
+        send(&mut client, xid, ask);
+        Some(fitting(&RUNNING_CHUNK, settle(&mut client, xid)))
+    });
     assert_eq!(
         process.record().applied.len() - applied,
         usize::from(["command", "long reply"].contains(&own.name)),
@@ -394,15 +425,29 @@ fn late_copies(world: &World) {
 }
 
 /// Checks that each request gets one correct reply, and that no request stays pending.
-fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, &Request)]) {
-    let ((state, event), process) = (how, client.net.process(1));
+fn check(
+    world: &World,
+    (client, session): (&mut Client, u64),
+    (state, event): (State, &str),
+    asked: &[(u64, &Request)],
+) {
+    let process = client.net.process(1);
+    let check_service = |client: &mut Client| {
+        if ![STOP_OF_NODE, STOP_OF_TRANSPORT].contains(&event) {
+            service::check(world, client, session, asked);
+            cluster::check_sends(&process, [(2, address(2))].into());
+        }
+    };
+    let mut sent = Vec::new();
     if state == State::Follower {
+        sent = std::mem::take(&mut process.record().sent);
+        check_service(client);
         // Stop the follower, because its reads would wait forever for the silent leader.
         let outside = &mut Outside::claim("operator");
         process.node.stop(outside, Stopped::Shutdown);
         work(&process);
     }
-    let sent = process.record().sent.clone();
+    sent.extend_from_slice(&process.record().sent);
     let replies = (sent.iter()).flat_map(|sent| codec::decode_client_reply(&sent.bytes, CLUSTER));
     let replies = Vec::from_iter(replies.map(|(_, reply)| reply));
     for (xid, request) in asked {
@@ -444,13 +489,20 @@ fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, 
             check_effect(world, &process, &(request.ask)(0), &outcome);
         }
     }
+    if state != State::Follower {
+        check_service(client);
+    }
+    check_end(client);
+}
+
+/// Stops the node, and checks that no request stays pending and that no command has run twice.
+fn check_end(client: &mut Client) {
     end(client);
+    let process = client.net.process(1);
     assert!(is_answered(&process), "a request gets no answer");
     let applied = &process.record().applied;
-    assert!(
-        applied.len() < 2 || applied[0] != applied[1],
-        "a command runs twice"
-    );
+    let is_repeated = |at: usize| applied[..at].contains(&applied[at]);
+    assert!(!(0..applied.len()).any(is_repeated), "a command runs twice");
 }
 
 fn is_answered(process: &Process) -> bool {

@@ -2,7 +2,7 @@
 //! calls.
 
 use std::any::Any;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -22,6 +22,7 @@ use biglock_udp::internals::{
 };
 use biglock_udp::{Keys, NodeAddress, UdpConfig, UdpTransport};
 use bytes::Bytes;
+use loom::thread::{self, ThreadId};
 
 use super::network::bytes;
 use crate::harness::BarrierLock;
@@ -100,6 +101,8 @@ pub(super) struct Record {
     /// read fail.
     pub(super) host: Option<Vec<SocketAddr>>,
     pub(super) key_file: Option<String>,
+    /// The host names that resolve to an address of their own, instead of `host`.
+    pub(super) names: BTreeMap<String, SocketAddr>,
     /// By default, receiving from an empty socket times out. With `blocks`, it waits for the
     /// wake-up datagram that `stop` sends. With `fails`, it returns a network error.
     pub(super) blocks: bool,
@@ -127,6 +130,8 @@ pub(super) struct Record {
     /// the leader.
     pub(super) due: Due,
     pub(super) leads: bool,
+    /// The backup threads that have called the node so far.
+    pub(super) backup_threads: Vec<ThreadId>,
     random: u64,
 }
 
@@ -361,9 +366,12 @@ impl System for Fake {
         Ok(fastrand::Rng::with_seed(record.random).u64(..))
     }
 
-    fn resolve(&self, _: &NodeAddress) -> io::Result<Vec<SocketAddr>> {
+    fn resolve(&self, name: &NodeAddress) -> io::Result<Vec<SocketAddr>> {
         assert_unlocked("resolves a host name");
         let mut record = self.record();
+        if let Some(found) = record.names.get(&name.to_string()) {
+            return Ok(vec![*found]);
+        }
         record.failed_lookups += usize::from(record.host.is_none());
         record.host.clone().ok_or(io::ErrorKind::NotFound.into())
     }
@@ -427,7 +435,10 @@ impl Observer<NodeState> for Fake {
             return;
         }
         if step == Step::Wants {
-            drop(self.call("calls the node"));
+            let threads = &mut self.call("calls the node").backup_threads;
+            if thread == "backup" && !threads.contains(&thread::current().id()) {
+                threads.push(thread::current().id());
+            }
             run.arrived();
         }
         let view = state.map(View::of);
