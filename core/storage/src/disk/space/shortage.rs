@@ -4,9 +4,12 @@
 //! thread that writes the log then stops all other file operations, deletes every expendable file,
 //! and retries the write once.
 //!
-//! An obsolete snapshot is expendable even if a backup or snapshot transfer is still reading it. A
+//! An obsolete snapshot or segment is expendable even if another thread is still reading it. A
 //! newly completed snapshot is not, because the node may already rely on it. A snapshot may
 //! therefore complete only if it leaves some [headroom](crate::disk::sizes::Sizes) for the log.
+//!
+//! If the background thread has already unlinked a segment that is being read, the last
+//! `Sizes::freed` bytes of that file cannot be reclaimed until the read ends.
 
 use std::io;
 
@@ -41,25 +44,25 @@ pub(crate) fn make_room(shared: &Shared) -> Priority {
     let folder = &*shared.folder;
     let (priority, prepared, retired) = shared.take_priority();
     drop(prepared);
-    let segments = retired.segments.iter().map(String::as_str);
-    for name in segments.chain([segment::SPARE]) {
-        let _ = folder.remove(name);
-    }
-    let mut snapshots = folder.names().unwrap_or_default();
-    snapshots.retain(|name| format::is_unfinished(name) || old_files::is_old_snapshot(name));
-    snapshots.extend(format::complete_before(folder, retired.before).unwrap_or_default());
-    for name in &snapshots {
+    let _ = folder.remove(segment::SPARE);
+    let mut names = folder.names().unwrap_or_default();
+    names.retain(|name| format::is_unfinished(name) || old_files::is_old(name));
+    names.extend(format::complete_before(folder, retired.before).unwrap_or_default());
+    for name in retired.segments.iter().chain(&names) {
         let _ = delete_open(folder, name);
     }
-    let _ = old_files::delete_all(folder);
     priority
 }
 
 /// Deletes and truncates a file, which frees its space even if another thread has it open. The log
 /// cannot wait for that thread to close the file, because the thread may be running user code.
+///
+/// A power failure may bring the empty file back under its name. A startup then skips and deletes
+/// it, as it does with any unreadable file that a snapshot has made obsolete.
 fn delete_open(folder: &dyn Folder, name: &str) -> io::Result<()> {
-    let mut file = folder.open(name)?;
+    let opened = folder.open(name);
     folder.remove(name)?;
+    let mut file = opened?;
     // Never truncate a file with other hard links, which may belong to a copy of the directory.
     match file.names() {
         0 => file.shorten(0),

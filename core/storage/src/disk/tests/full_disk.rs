@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use biglock_raft::{PartialSnapshot, SnapshotHead};
 
 use super::*;
+use crate::disk::space::old_files;
 use crate::{MemoryStorage, WithSnapshotFiles};
 
 fn head(length: usize) -> SnapshotHead {
@@ -117,6 +118,40 @@ fn the_log_takes_the_room_of_a_replaced_snapshot_that_is_read() {
         let error = backup.read_to_end(&mut Vec::new()).unwrap_err();
         assert!(error.to_string().contains("needs the room"), "{error}");
         assert_eq!(latest.read_to_end(&mut Vec::new()).unwrap(), 10);
+    }
+}
+
+/// The log reader or the file check may have opened a segment just before it became obsolete.
+#[test]
+fn the_log_takes_the_room_of_an_obsolete_segment_that_is_read() {
+    for is_renamed in [false, true] {
+        let (disk, mut storage) = lived(SHORT, 2);
+        let long = vote(1).with_log(2, entries(1, 1, 2 * BLOCK));
+        storage.write(&outside(), long).unwrap();
+        let (name, covering) = (segment::name(1), snapshot(1, 2, 0));
+        let _reader = disk.open(&name).unwrap();
+        storage.snapshots.put(&covering).unwrap();
+        let mut compacts = vote(1).with_snapshot(covering);
+        compacts.snapshot_length = Some(0);
+        // While the log has priority, the background jobs wait.
+        let (priority, ..) = storage.shared.take_priority();
+        storage.write(&outside(), compacts).unwrap();
+        drop(priority);
+        if is_renamed {
+            old_files::retire(&storage.shared, vec![name]).unwrap();
+        }
+        disk.limit(Some(0));
+
+        disk.take_tape();
+        let entry = vote(1).with_log(3, entries(1, 1, BLOCK));
+        storage.write(&outside(), entry).unwrap();
+        assert_eq!(last_index_after_a_crash(&disk), 3);
+        // A power failure may keep the truncation of the segment, and lose its removal.
+        for state in disk.take_tape() {
+            let after = FakeDisk::new(state.crashed(|change, _| !state.changes_name(change)));
+            let stored = open(&after).unwrap().load(&outside()).unwrap();
+            assert!(stored.log.last().index >= 2);
+        }
     }
 }
 
