@@ -14,7 +14,6 @@
 use std::io;
 
 use super::old_files;
-use crate::disk::files::Folder;
 use crate::disk::log::segment;
 use crate::disk::shared::{Priority, Shared};
 use crate::disk::snapshot::format;
@@ -49,19 +48,21 @@ pub(crate) fn make_room(shared: &Shared) -> Priority {
     names.retain(|name| format::is_unfinished(name) || old_files::is_old(name));
     names.extend(format::complete_before(folder, retired.before).unwrap_or_default());
     for name in retired.segments.iter().chain(&names) {
-        let _ = delete_open(folder, name);
+        let _ = delete_open(shared, name);
     }
     priority
 }
 
 /// Deletes and truncates a file, which frees its space even if another thread has it open. The log
 /// cannot wait for that thread to close the file, because the thread may be running user code.
-///
-/// A power failure may bring the empty file back under its name. A startup then skips and deletes
-/// it, as it does with any unreadable file that a snapshot has made obsolete.
-fn delete_open(folder: &dyn Folder, name: &str) -> io::Result<()> {
-    let opened = folder.open(name);
-    folder.remove(name)?;
+fn delete_open(shared: &Shared, name: &str) -> io::Result<()> {
+    let opened = shared.folder.open(name);
+    if name.starts_with("log-") {
+        // A segment that comes back empty after a power failure would look damaged.
+        shared.rename_durably(|| shared.folder.remove(name))??;
+    } else {
+        shared.folder.remove(name)?;
+    }
     let mut file = opened?;
     // Never truncate a file with other hard links, which may belong to a copy of the directory.
     match file.names() {

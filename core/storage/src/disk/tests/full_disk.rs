@@ -138,7 +138,7 @@ fn the_log_takes_the_room_of_an_obsolete_segment_that_is_read() {
         storage.write(&outside(), compacts).unwrap();
         drop(priority);
         if is_renamed {
-            old_files::retire(&storage.shared, vec![name]).unwrap();
+            old_files::retire(&storage.shared, vec![name.clone()]).unwrap();
         }
         disk.limit(Some(0));
 
@@ -146,11 +146,10 @@ fn the_log_takes_the_room_of_an_obsolete_segment_that_is_read() {
         let entry = vote(1).with_log(3, entries(1, 1, BLOCK));
         storage.write(&outside(), entry).unwrap();
         assert_eq!(last_index_after_a_crash(&disk), 3);
-        // A power failure may keep the truncation of the segment, and lose its removal.
+        // A power failure that keeps only changes of data must not leave an empty segment.
         for state in disk.take_tape() {
             let after = FakeDisk::new(state.crashed(|change, _| !state.changes_name(change)));
-            let stored = open(&after).unwrap().load(&outside()).unwrap();
-            assert!(stored.log.last().index >= 2);
+            assert!(after.file(&name).is_none() || !after.content(&name).is_empty());
         }
     }
 }
