@@ -1,5 +1,5 @@
-//! A failed directory fsync can discard the pending renames of other threads. The model
-//! `storage-failed-fsync` checks every order of a failing background thread and a write.
+//! A failed directory fsync can discard the pending renames of other threads. The models
+//! `storage-races-*` race such a failure with each write.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

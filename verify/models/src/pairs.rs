@@ -30,6 +30,7 @@
 //! | `*-woken` | an event or a call begins just as a multi-step call wakes |
 //! | `pairs-stalled-reads` | snapshots replace a file that a thread is about to read |
 //! | `pairs-udp-late-copies` | delayed duplicates of an earlier client's requests, on one thread |
+//! | `pairs-udp-*events` | the transport's own events, with each other and with requests |
 //! | `pairs-udp-*` | each kind of request with each thread of the transport |
 //! | `pairs-table` | none; it fails if a public method is missing from `calls` |
 //!

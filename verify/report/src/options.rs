@@ -12,7 +12,7 @@ use crate::suggestions::nothing_is_called;
 use crate::workers;
 
 /// Maps each removed model to its replacements, so that the old name still works as a filter.
-const REPLACED: [(&str, &[&str]); 10] = [
+const REPLACED: [(&str, &[&str]); 20] = [
     ("campaign-won-pre-vote", &["votes-pre"]),
     ("lock-spinning-votes", &["lock-spinning-apply"]),
     (
@@ -29,6 +29,31 @@ const REPLACED: [(&str, &[&str]); 10] = [
     ("udp-slow-paths", &["udp-window"]),
     ("udp-backup", &["pairs-udp-backup"]),
     ("started-catch-up", &["pairs-sending", "pairs-installing"]),
+    ("storage-background", &["storage-races-background"]),
+    (
+        "storage-readers",
+        &["storage-races-log", "storage-races-snapshots"],
+    ),
+    (
+        "storage-snapshots",
+        &["storage-races-log", "storage-races-background"],
+    ),
+    ("storage-room-of-snapshot", &["storage-races-full-disk"]),
+    ("storage-room-of-spare", &["storage-races-background"]),
+    ("storage-beside-another-log", &["storage-races-beside"]),
+    (
+        "storage-failed-fsync",
+        &["storage-races-failed-fsync", "storage-races-background"],
+    ),
+    (
+        "storage-obsolete-part",
+        &["storage-races-snapshots", "storage-races-background"],
+    ),
+    (
+        "storage-presence",
+        &["storage-races-log", "storage-races-snapshots"],
+    ),
+    ("storage-all-clear", &["storage-races-lost-files"]),
 ];
 
 /// Which checks run, and how the results are reported.

@@ -145,7 +145,7 @@ impl Comparison {
                 let choices = combinations.choices();
                 format!("{}, with the choices {choices:?}: {difference}", model.name)
             })?;
-            if !combinations.advance() {
+            if combinations.is_bounded() || !combinations.advance() {
                 break;
             }
         }
@@ -156,7 +156,7 @@ impl Comparison {
 
     /// Searches the model with both condition variables, for the current combination of `choose`
     /// results, and compares the lock orders. Skips the comparison if at most one thread takes
-    /// locks.
+    /// locks. Also skips it under a preemption bound, which excludes other orders in each search.
     fn compare(&self, combinations: &Combinations, sums: &mut Sums) -> Result<(), String> {
         let search = |wait| {
             let before = combinations.executions();
@@ -166,7 +166,7 @@ impl Comparison {
             }
         };
         let (looms, looms_executions) = search(Wait::LoomsCondvar)?;
-        if lock_order::take_max_threads() <= 1 {
+        if lock_order::take_max_threads() <= 1 || combinations.is_bounded() {
             return Ok(());
         }
         let (others, executions) = search(self.wait)?;

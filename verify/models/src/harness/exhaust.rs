@@ -12,7 +12,7 @@ use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 use tracing::subscriber::Interest;
 
 use super::waits::{self, Wait};
-use super::{Model, Search, Until, execute, finer, locked, mode, stages};
+use super::{MAX_PREEMPTIONS, Model, Search, Until, execute, finer, locked, mode, stages};
 use crate::checker;
 
 /// Loom's limit on scheduling points per execution, set higher than any model needs. Loom panics if
@@ -199,6 +199,11 @@ impl Combinations {
         choices.digits.iter().map(|(digit, _)| *digit).collect()
     }
 
+    /// Whether the model has asked for a preemption bound.
+    pub(crate) fn is_bounded(&self) -> bool {
+        self.search.is_bounded.load(Ordering::Relaxed)
+    }
+
     /// The number of executions of all searches so far.
     pub(crate) fn executions(&self) -> u64 {
         self.search.executions.load(Ordering::Relaxed)
@@ -209,7 +214,8 @@ impl Combinations {
     fn complete(&self, explores: bool) -> Option<u64> {
         let (model, search, progress) = (self.model, self.search.clone(), self.progress.clone());
         let last_execution = self.last_execution;
-        exhaust(self.preemption_bound, move || {
+        let own_bound = self.is_bounded().then_some(MAX_PREEMPTIONS);
+        exhaust(self.preemption_bound.or(own_bound), move || {
             let execution = search.executions.fetch_add(1, Ordering::Relaxed) + 1;
             if execution.is_multiple_of(2048) {
                 progress(execution);

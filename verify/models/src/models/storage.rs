@@ -1,16 +1,14 @@
 //! Models that run the production `DiskStorage` on a fake file system.
 //!
 //! Each model applies [operations](workload::Step) to a storage and compares it with a [reference].
-//! The models in [`races`] interleave the storage's threads. The models in [`faults`] are
+//! The models in [`races`] race every pair of operations. The models in [`faults`] are
 //! single-threaded, and enumerate workloads, crashes, I/O errors and corruption.
-//!
-//! Only `storage-failed-fsync` races the wait for another thread's directory fsync.
 
 mod beside;
+mod conflicts;
 mod faults;
 mod folder;
-mod lost_files;
-mod races;
+pub(super) mod races;
 mod reference;
 mod subject;
 mod workload;
@@ -98,113 +96,11 @@ pub const MODELS: &[Model] = &[
         ..SEQUENTIAL
     },
     Model {
-        name: "storage-background",
-        property: "the storage thread prepares and frees files, and no write waits for it or is lost",
-        threads: 1,
-        goals: &[
-            "a job of the storage",
-            "the end of a pause for the log",
-            "a segment is freed",
-            "a snapshot is freed",
-        ],
-        body: races::background,
-        ..STORAGE
-    },
-    Model {
-        name: "storage-readers",
-        property: "readers of the log and of a snapshot get what was written, while their files are replaced",
-        threads: 2,
-        goals: &[
-            "a reader succeeds",
-            "a reader is too late",
-            "a segment is freed",
-            "a snapshot is freed",
-        ],
-        body: races::readers,
-        ..STORAGE
-    },
-    Model {
-        name: "storage-snapshots",
-        property: "a snapshot that is saved or received beside the log is durable, and nothing changes a closed folder",
-        threads: 2,
-        goals: &[
-            "a snapshot is stored",
-            "a snapshot is refused",
-            "the end of all changes of files",
-        ],
-        body: races::snapshots,
-        ..STORAGE
-    },
-    Model {
-        name: "storage-room-of-snapshot",
-        property: "a snapshot that takes the last room gives it up to the log, and is stored whole or not at all",
-        threads: 2,
-        goals: &[
-            "a snapshot is stored",
-            "a snapshot is abandoned",
-            "the end of other work on files",
-        ],
-        body: races::room_of_snapshot,
-        ..STORAGE
-    },
-    Model {
-        name: "storage-room-of-spare",
-        property: "no write of the log fails because the storage thread has taken the last room",
-        threads: 1,
-        goals: &["the end of other work on files"],
-        body: races::room_of_spare,
-        ..STORAGE
-    },
-    Model {
-        name: "storage-beside-another-log",
-        property: "beside the log of another storage, a replaced snapshot stays readable while it is open, and is freed",
-        threads: 1,
-        goals: &["a job of the storage"],
-        body: beside::replaced,
-        ..STORAGE
-    },
-    Model {
         name: "storage-beside-presence",
         property: "beside the log of another storage, the loaded snapshot is reported as lost only once it is deleted",
         threads: 2,
         goals: &["a lost snapshot is reported"],
         body: beside::loaded,
-        ..STORAGE
-    },
-    Model {
-        name: "storage-failed-fsync",
-        property: "a rename is never acknowledged if another thread's failed fsync discards it",
-        threads: 1,
-        goals: &[
-            "an error is returned",
-            "an error is tolerated",
-            "other directory fsyncs",
-        ],
-        body: races::failed_fsync,
-        ..STORAGE
-    },
-    Model {
-        name: "storage-obsolete-part",
-        property: "a received snapshot is deleted once the current one covers it, and a newer one can still be completed",
-        threads: 2,
-        goals: &["a covered part is deleted", "a newer part is kept"],
-        body: races::obsolete_part,
-        ..STORAGE
-    },
-    Model {
-        name: "storage-presence",
-        property: "a file that the storage itself replaces is not taken for a lost one",
-        threads: 2,
-        goals: &["the files are there", "a segment is freed"],
-        body: lost_files::presence,
-        ..STORAGE
-    },
-    Model {
-        name: "storage-all-clear",
-        property: "a warning of a lost file ends only when a restart would find all data",
-        threads: 2,
-        goals: &["the warning stays", "the all-clear is given"],
-        body: lost_files::all_clear,
         ..STORAGE
     },
 ];

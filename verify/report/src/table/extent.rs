@@ -12,7 +12,8 @@ pub(crate) enum Extent {
     OnePhase,
     /// A fixed list of inputs, faults or scenarios, each run with only one thread interleaving.
     CaseList,
-    /// Every order of messages, within the bounds of an exploration.
+    /// Every order of messages within the bounds of an exploration, or every interleaving within a
+    /// preemption bound.
     Bounded,
     /// Random scenarios, each on one schedule.
     Sample,
@@ -31,12 +32,13 @@ pub const NOT_COMPARED: &str = "some races are exempt from the comparison";
 /// The restrictions that models deliberately put on their searches, each with the resulting
 /// `Extent`. Any other restriction makes a search `Partial`. A restriction is matched by the start
 /// of its description, which is stable because it is a key in the `--json` output.
-const DESIGNED_LIMITS: [(&str, Extent); 6] = [
+const DESIGNED_LIMITS: [(&str, Extent); 7] = [
     ("the search stops when each racing thread", Extent::OnePhase),
     ("the search runs from one wake-up", Extent::OnePhase),
     ("the search of small nodes covers one", Extent::OnePhase),
     (NOT_COMPARED, Extent::OnePhase),
     ("the threads of a small node run in one", Extent::CaseList),
+    ("the search tries at most two preemptions", Extent::Bounded),
     ("a fixed sample of random scenarios", Extent::Sample),
 ];
 

@@ -9,6 +9,8 @@ use crate::output::words::{many, that_hold, thousands};
 const OUTSIDE_THE_PHASE: &str =
     "    Before and after that phase, the threads run in one fixed order.";
 
+const WITHIN_THE_BOUND: &str = "    Their searches try at most two preemptions in each race.";
+
 fn total(rows: &[&ModelRow]) -> u64 {
     rows.iter().map(|row| row.searched.count()).sum()
 }
@@ -94,6 +96,7 @@ pub fn of_threads(rows: &[&ModelRow], what: &str, end: &str) -> Vec<String> {
         lines.extend(sentence(&rows, noun, extent.phrase(), "execution", end));
         match extent {
             Extent::OnePhase => lines.push(OUTSIDE_THE_PHASE.into()),
+            Extent::Bounded => lines.push(WITHIN_THE_BOUND.into()),
             Extent::Partial => lines.extend(reasons(&rows, what)),
             _ => {}
         }

@@ -19,9 +19,8 @@
 use std::cell::{LazyCell, RefCell};
 use std::fmt;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use biglock::lock::sync;
 use loom::thread;
 
 use super::calls::Call;
@@ -30,8 +29,7 @@ use super::inputs::{self, Input};
 use super::schedule::Usage;
 use super::states::Origin;
 use super::subject::Subject;
-use crate::checker;
-use crate::harness::{exhaust, locked};
+use crate::harness::{apart, under_loom};
 use crate::world::THREADS;
 
 /// How many splits of one kind of input race in the neighbours of a state. Without a limit, an edit
@@ -83,35 +81,12 @@ pub(super) fn from(origin: Origin) -> Cases {
     LATEST.with_borrow_mut(|latest| {
         latest.take_if(|(other, _)| *other != origin);
         let (_, cases) = latest.get_or_insert_with(|| {
-            let cases = plan_apart(origin.clone()).into_iter().map(Rc::new);
+            let start = origin.clone();
+            let cases = apart(move || plan(&start)).into_iter().map(Rc::new);
             (origin, cases.collect())
         });
         cases.clone()
     })
-}
-
-/// Calls `plan` on another thread, because all executions of a search must begin with the same lock
-/// operations.
-fn plan_apart(origin: Origin) -> Vec<Case> {
-    let thread = std::thread::Builder::new().name("trials".into());
-    let thread = thread.spawn(move || plan(&origin));
-    let ended = thread.expect("the system gives a thread").join();
-    ended.expect("each input runs alone")
-}
-
-/// Calls `body` in an execution of its own. A node's lock works only under loom, which limits the
-/// length of an execution.
-fn under_loom<T: Send + 'static>(body: impl FnOnce() -> T + Clone + Send + Sync + 'static) -> T {
-    let result = Arc::new(Mutex::new(None));
-    let there = result.clone();
-    let body = move || {
-        sync::begin_execution();
-        sync::set_parking(true);
-        checker::stop_exploring();
-        *locked(&there) = Some(body());
-    };
-    exhaust(None, move || checker::on_large_stack(body.clone()));
-    locked(&result).take().expect("loom runs one execution")
 }
 
 /// What an input does when it runs alone.

@@ -12,46 +12,11 @@ use biglock_doubles::disk::State;
 
 use super::faults::{Crash, LIFE, OPERATIONS, choose, describe, go_on, list_crashes};
 use super::folder::ModelFolder;
-use super::reference::{Reference, check_data, snapshot};
+use super::reference::{Reference, snapshot};
 use super::workload::Step::{Append, Close, Jobs, Put, Reopen, Vote};
 use super::workload::{Driver, Layout, save};
 use crate::checker;
 use crate::world::{World, at};
-
-/// The disk thread switches the log to a new snapshot and closes the storage, while a reader still
-/// has the old snapshot open. Concurrently, the storage thread cleans up the old snapshot's file.
-pub fn replaced(world: &World) {
-    let folder = ModelFolder::new(world, State::default());
-    let (files, sizes) = (Arc::new(folder.clone()), Layout::Prepared.sizes());
-    let storage = WithSnapshotFiles::open_in(MemoryStorage::new(), files, sizes, Clock::manual());
-    let mut storage = storage.expect("the folder is sound");
-    let store = storage.snapshot_store().expect("it has one");
-    let (old, new) = (snapshot(at(1, 2), 20), snapshot(at(1, 5), 20));
-    save(&*store, &old).expect("the folder is sound");
-    let first = storage.write(&Outside::claim("disk"), naming(&old));
-    first.expect("the snapshot is saved");
-    save(&*store, &new).expect("the folder is sound");
-    let mut reader = store.open(old.last).expect("it is the latest snapshot");
-    // The storage thread runs until it sleeps.
-    checker::yield_now();
-    world.run.forget();
-    world.run.register_lock(storage.monitor());
-    folder.controls().mutexes = Some(Default::default());
-    let (closed, batch) = (folder.clone(), naming(&new));
-    world.thread("disk", move |outside| {
-        storage.monitor().disturb(outside);
-        let written = storage.write(outside, batch);
-        written.expect("the snapshot is saved");
-        drop(storage);
-        closed.controls().is_closed = true;
-    });
-    world.finally(move || {
-        check_data(&mut *reader, &old);
-        let left = folder.list("snapshot-", "");
-        let latest = ["snapshot-000000000005-1.biglock"];
-        assert_eq!(left, latest, "only the latest snapshot stays");
-    });
-}
 
 /// The storage is loaded while its files are checked. The check must not report a loss, but a later
 /// one must notice that the loaded snapshot is deleted.

@@ -22,8 +22,10 @@ const LAYOUTS: [Layout; 3] = [Layout::Prepared, Layout::Filled, Layout::Created]
 /// can start from the state after any chapter.
 #[rustfmt::skip]
 pub const LIFE: &[&[Step]] = &[
-    &[Reopen, Vote, Register, Append(2, 20), Append(4, 200), Jobs, Replace(2, 1), Append(2, 1700)],
-    &[Jobs, Save(1, 1700), Append(1, 20), Compact(2), Jobs, Append(3, 300), Replace(1, 0), Jobs],
+    &[Reopen, Vote, Register, Append(2, 20), Append(4, 200), Jobs, Replace(2, 1, 30),
+        Append(2, 1700)],
+    &[Jobs, Save(1, 1700), Append(1, 20), Compact(2), Jobs, Append(3, 300), Replace(1, 0, 30),
+        Jobs],
     &[Save(0, 1600), Compact(0), Jobs, Append(2, 1100), Jobs, Append(2, 300), Vote, Append(1, 20)],
     &[Save(2, 300), Compact(0), Jobs, Append(2, 900), Jobs, Append(1, 600), Register, Receive(300)],
     &[Vote, Abandon, Receive(1300), Reopen, Install, Append(1, 20), Put(0), Jobs, Vote],
@@ -33,8 +35,8 @@ pub const LIFE: &[&[Step]] = &[
 pub const OPERATIONS: &[&[Step]] = &[
     &[Append(2, 20)],
     &[Append(4, 200), Jobs],
-    &[Replace(2, 1)],
-    &[Replace(1, 0)],
+    &[Replace(2, 1, 30)],
+    &[Replace(1, 0, 30)],
     &[Save(1, 1600), Compact(2), Jobs],
     &[Save(0, CHUNK), Compact(0)],
     &[Hold, Put(1600), Jobs],
@@ -132,7 +134,7 @@ pub fn open_readers(world: &World) {
             driver.check_readers();
         }
     }
-    if driver.held() > 1 {
+    if driver.held.len() > 1 {
         world.reached("several readers stay");
     }
     driver.run(&[Release(0); 4]);
@@ -426,7 +428,7 @@ fn image(world: &World, layout: Layout) -> Image {
         Jobs,
         Append(2, 400),
         Jobs,
-        Replace(1, 2),
+        Replace(1, 2, 30),
         Append(1, 700),
         Jobs,
         Append(1, 20),

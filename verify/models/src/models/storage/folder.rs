@@ -1,48 +1,23 @@
 //! Wraps the fake disk for the storage models, so that each file operation is checked, can be made
 //! to fail, and can be interleaved by loom.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use biglock::lock::sync::without_switch;
 use biglock_doubles::disk::{FakeDisk, State};
 use loom::thread::{self, ThreadId};
 
+use super::conflicts::{Access, Conflicts};
 use super::{File, Folder};
+use crate::places;
 use crate::world::World;
-use crate::{checker, places};
 
 pub const WRITES: &str = "biglock.writes";
 pub const IDENTITY: &str = "identity.biglock";
-
-/// A resource that a file operation accesses. Loom tries both orders of two operations only if they
-/// share a resource; otherwise their order makes no difference.
-///
-/// Two operations need no resource. One is a successful fsync, because other threads cannot see its
-/// effect. The other is reading a file's length, because the model treats that read as part of the
-/// thread's previous operation.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub enum Object<Name> {
-    Name(Name),
-    Content(usize),
-    /// The set of complete snapshot files. Listing the directory accesses only this resource,
-    /// because threads do not race on the other names in a listing.
-    Snapshots,
-    /// The renames of new files that still await a directory fsync. This resource is used only when
-    /// the model makes directory fsyncs fail.
-    Renames,
-}
-
-/// The resources that an operation accesses when it creates, renames or removes these file names.
-fn naming<'a>(names: &[&'a str]) -> Vec<Object<&'a str>> {
-    let is_snapshot = |name: &&str| name.starts_with("snapshot-") && name.ends_with(".biglock");
-    let mut objects: Vec<_> = names.iter().copied().map(Object::Name).collect();
-    objects.extend(names.iter().any(is_snapshot).then_some(Object::Snapshots));
-    objects.sort();
-    objects
-}
 
 type Event = Box<dyn FnOnce() + Send>;
 
@@ -51,6 +26,8 @@ type Event = Box<dyn FnOnce() + Send>;
 pub struct Controls {
     /// The number of operations so far.
     pub operations: usize,
+    /// If set, records the kind of each operation and the names of its files, without any numbers.
+    pub trace: Option<String>,
     /// If set, the operation with this number (counted from 1) fails.
     pub fails_at: Option<usize>,
     /// Whether directory fsyncs fail, except on `spared_thread`.
@@ -60,15 +37,8 @@ pub struct Controls {
     pub is_closed: bool,
     /// If set, records the disk's state before each change. These states are the crash points.
     pub tape: Option<Vec<State>>,
-    /// If set, each file operation first locks a loom mutex for each resource that it accesses.
-    /// This makes loom try every order of conflicting operations.
-    pub mutexes: Option<BTreeMap<Object<String>, Arc<checker::Mutex<()>>>>,
-    /// If set, only the file names with this prefix have a mutex. Any other file operation counts
-    /// as part of its thread's previous step.
-    pub racing_names: Option<&'static str>,
-    /// If set, a directory fsync accesses this name, so that another thread can see the file
-    /// between its rename and that fsync.
-    pub synced_name: Option<&'static str>,
+    /// If set, loom tries every order of conflicting file operations.
+    pub conflicts: Option<Conflicts>,
     /// Runs during the next fsync of the file with this name.
     pub during_sync: Option<(&'static str, Event)>,
     /// The files to which a backup has hard links.
@@ -105,6 +75,16 @@ impl ModelFolder {
         names
     }
 
+    /// Flips a bit in the `nth` newest segment, this far from the end of its last record.
+    pub fn flip_bit(&self, nth: usize, distance: isize) {
+        let name = self.list("log-", ".biglock").into_iter().nth_back(nth);
+        let name = name.expect("the log has such a segment");
+        let end = self.disk.content(&name).iter().rposition(|byte| *byte != 0);
+        let offset = end.and_then(|end| end.checked_add_signed(distance));
+        let file = self.disk.file(&name).expect("it was listed");
+        self.disk.flip_bit(file, offset.expect("it has a record"));
+    }
+
     /// Makes a backup that consists of hard links.
     pub fn link(&self) {
         let names = self.list("", ".biglock");
@@ -113,34 +93,44 @@ impl ModelFolder {
             .extend(names.iter().filter_map(|name| self.disk.file(name)));
     }
 
-    fn mutex(&self, object: &Object<&str>) -> Option<Arc<checker::Mutex<()>>> {
-        let mut controls = self.controls();
-        if let Some(prefix) = controls.racing_names
-            && !matches!(object, Object::Name(name) if name.starts_with(prefix))
-        {
-            return None;
-        }
-        let mutexes = controls.mutexes.as_mut()?;
-        let key = match *object {
-            Object::Snapshots => Object::Snapshots,
-            Object::Renames => Object::Renames,
-            Object::Name(name) => Object::Name(name.into()),
-            Object::Content(file) => Object::Content(file),
-        };
-        Some(mutexes.entry(key).or_default().clone())
+    /// Forbids all further changes, because the storage is closed.
+    pub fn hand_over(&self) {
+        self.schedule(Access::HandOver);
+        self.controls().is_closed = true;
     }
 
-    fn access(&self, objects: &[Object<&str>]) -> io::Result<()> {
+    /// Records the disk's present state as a crash point, and returns it. Loom tries this before
+    /// and after each fsync of another thread. Returns `None` unless crash points are recorded.
+    pub fn mark_crash_point(&self) -> Option<State> {
+        self.controls().tape.as_ref()?;
+        self.schedule(Access::CrashPoint);
+        let state = self.disk.state();
+        self.controls().tape.as_mut()?.push(state.clone());
+        Some(state)
+    }
+
+    /// Lets loom switch threads before a file operation, and tells it what the operation accesses.
+    fn schedule(&self, access: Access<'_>) {
+        let mut controls = self.controls();
+        if let Some(conflicts) = &mut controls.conflicts {
+            let step = conflicts.step(access);
+            drop(controls);
+            step.begin();
+        }
+    }
+
+    fn access(&self, access: Access<'_>) -> io::Result<()> {
         places::assert_unlocked("uses a file");
-        let mutexes: Vec<_> = objects
-            .iter()
-            .filter_map(|object| self.mutex(object))
-            .collect();
-        // The mutexes can be released immediately, because loom does not switch threads between
-        // here and the file operation.
-        drop(mutexes.iter().map(|mutex| mutex.lock()).collect::<Vec<_>>());
+        self.schedule(access);
         let mut controls = self.controls();
         controls.operations += 1;
+        if let Some(trace) = &mut controls.trace {
+            trace.extend(
+                format!("{access:?}")
+                    .chars()
+                    .filter(char::is_ascii_alphabetic),
+            );
+        }
         if controls.fails_at == Some(controls.operations) {
             controls.has_failed = true;
             return Err(io::Error::other("the disk fails"));
@@ -148,8 +138,8 @@ impl ModelFolder {
         Ok(())
     }
 
-    fn change(&self, objects: &[Object<&str>]) -> io::Result<()> {
-        self.access(objects)?;
+    fn change(&self, access: Access<'_>) -> io::Result<()> {
+        self.access(access)?;
         let mut controls = self.controls();
         assert!(
             !controls.is_closed,
@@ -163,8 +153,19 @@ impl ModelFolder {
 
     /// Runs an fsync. If the model makes it fail, the fake disk discards the changes that the fsync
     /// should have made durable.
-    fn run_sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let fails = self.change(&[]).is_err();
+    fn run_sync(
+        &self,
+        access: Access<'_>,
+        sync: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut fails = self.change(access).is_err();
+        let mut controls = self.controls();
+        if matches!(access, Access::SyncDirectory)
+            && controls.fails_directory_syncs
+            && controls.spared_thread != Some(thread::current().id())
+        {
+            (fails, controls.has_failed) = (true, true);
+        }
         self.disk.fail_after(fails.then_some(0));
         let result = sync();
         self.disk.fail_after(None);
@@ -193,34 +194,23 @@ impl Folder for ModelFolder {
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
-        self.access(&[Object::Snapshots])?;
+        self.access(Access::List)?;
         // Reverse the order, because a real file system does not return sorted names.
         Ok(self.disk.names()?.into_iter().rev().collect())
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let has_mutexes = self.controls().mutexes.is_some();
-        // Unless a model races the check for lost files, only one thread uses the identity file.
-        // Mutexes for reading it would only add equivalent executions.
-        if name == IDENTITY && has_mutexes && self.controls().racing_names.is_none() {
-            self.access(&[])?;
-            return self.disk.open(name);
-        }
-        self.access(&[Object::Name(name)])?;
+        self.access(Access::Open(name))?;
         Ok(self.opened(name, self.disk.open(name)?))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
-        self.change(&naming(&[name]))?;
+        self.change(Access::Create(name))?;
         Ok(self.opened(name, self.disk.create(name)?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut objects = naming(&[from, to]);
-        if self.controls().fails_directory_syncs && !to.ends_with(".old") {
-            objects.push(Object::Renames);
-        }
-        self.change(&objects)?;
+        self.change(Access::Rename(from, to))?;
         self.disk.rename(from, to)?;
         if to.starts_with("log-") && to.ends_with(".biglock") {
             let seal = self.disk.content(to).into_iter().take(16).collect();
@@ -233,7 +223,7 @@ impl Folder for ModelFolder {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.change(&naming(&[name]))?;
+        self.change(Access::Remove(name, self.disk.file(name)))?;
         if name.ends_with(".old") {
             self.world
                 .run
@@ -247,18 +237,7 @@ impl Folder for ModelFolder {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let synced_name = self.controls().synced_name;
-        if let Some(name) = synced_name {
-            self.access(&[Object::Name(name)])?;
-        }
-        if self.controls().fails_directory_syncs {
-            self.access(&[Object::Renames])?;
-            let mut controls = self.controls();
-            if controls.spared_thread != Some(thread::current().id()) {
-                controls.fails_at = Some(controls.operations + 1);
-            }
-        }
-        self.run_sync(|| self.disk.sync())
+        self.run_sync(Access::SyncDirectory, || self.disk.sync())
     }
 
     /// Returns true only if the model injects errors. When fsyncs can fail, the storage takes a
@@ -266,7 +245,7 @@ impl Folder for ModelFolder {
     /// multiply the interleavings.
     fn sync_can_fail(&self) -> bool {
         let controls = self.controls();
-        controls.fails_directory_syncs || controls.fails_at.is_some()
+        controls.fails_directory_syncs || controls.fails_at.is_some() || controls.has_failed
     }
 
     fn random(&self) -> io::Result<u64> {
@@ -274,11 +253,16 @@ impl Folder for ModelFolder {
     }
 }
 
-#[derive(Debug)]
 struct ModelFile {
     folder: ModelFolder,
     number: usize,
     file: Box<dyn File>,
+}
+
+impl fmt::Debug for ModelFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "file {}", self.number)
+    }
 }
 
 impl ModelFile {
@@ -289,16 +273,30 @@ impl ModelFile {
             .any(|name| self.folder.disk.file(name) == Some(self.number))
     }
 
+    /// Restores the seek position, because reading a real file's length does not change it.
+    fn peek_length(&mut self) -> io::Result<u64> {
+        let position = self.file.stream_position()?;
+        let length = self.file.length()?;
+        self.file.seek(SeekFrom::Start(position))?;
+        Ok(length)
+    }
+
+    /// The start and the end of the next `bytes` bytes.
+    fn range(&mut self, bytes: usize) -> io::Result<(u64, u64)> {
+        let start = self.file.stream_position()?;
+        Ok((start, start + bytes as u64))
+    }
+
     fn is_linked(&self) -> bool {
         self.folder.controls().linked.contains(&self.number)
     }
 
-    fn change(&self) -> io::Result<()> {
+    fn change(&self, access: Access<'_>) -> io::Result<()> {
         assert!(
             !self.is_linked() || self.has_name(".biglock"),
             "an old file is changed although a backup has a hard link to it"
         );
-        self.folder.change(&[Object::Content(self.number)])
+        self.folder.change(access)
     }
 }
 
@@ -312,21 +310,17 @@ impl File for ModelFile {
         if let Some((_, event)) = during {
             event();
         }
-        self.folder.run_sync(|| self.file.sync())
+        self.folder.run_sync(Access::Sync, || self.file.sync())
     }
 
     fn shorten(&mut self, length: u64) -> io::Result<()> {
-        self.change()?;
+        self.change(Access::Shorten(self.number))?;
         self.file.shorten(length)
     }
 
     fn length(&mut self) -> io::Result<u64> {
-        self.folder.access(&[])?;
-        // Restore the seek position, because reading a real file's length does not change it.
-        let position = self.file.stream_position()?;
-        let length = self.file.length()?;
-        self.file.seek(SeekFrom::Start(position))?;
-        Ok(length)
+        self.folder.access(Access::Length)?;
+        self.peek_length()
     }
 
     fn names(&self) -> u64 {
@@ -336,14 +330,21 @@ impl File for ModelFile {
 
 impl Read for ModelFile {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        self.folder.access(&[Object::Content(self.number)])?;
+        let range = self.range(out.len())?;
+        self.folder.access(Access::Read(self.number, range))?;
         self.file.read(out)
     }
 }
 
 impl Write for ModelFile {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        self.change()?;
+        let range = self.range(data.len())?;
+        let access = if range.1 > self.peek_length()? {
+            Access::Grow(self.number)
+        } else {
+            Access::Overwrite(self.number, range)
+        };
+        self.change(access)?;
         self.file.write(data)
     }
 
@@ -363,6 +364,10 @@ impl Drop for ModelFile {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             places::assert_unlocked("closes a file");
+            self.folder.schedule(Access::Close(self.number));
+            if self.folder.disk.room().is_some() && !self.has_name("") {
+                without_switch(|| self.folder.schedule(Access::Free));
+            }
         }
     }
 }

@@ -1,343 +1,139 @@
-//! Models that run a storage's threads in every order of their critical sections and file
-//! operations.
+//! Races each operation of a storage with each operation of another thread.
+//!
+//! Loom interleaves the critical sections and the conflicting file operations. It searches a short
+//! race completely. A long one can have millions of interleavings, so the default run tries those
+//! with at most two preemptions, and `--all` searches some of them completely.
+//!
+//! | module | content |
+//! |---|---|
+//! | `operations` | the operations, and what each must return |
+//! | `states`, `scene` | the starting states, and a storage in such a state |
+//! | `cases`, `serial` | which pairs race from which state, and their serial orders |
+//! | `aftermath` | the properties of every race |
 
-use std::sync::{Arc, Mutex};
+mod aftermath;
+mod cases;
+mod operations;
+mod scene;
+mod serial;
+mod states;
+
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use biglock::{Snapshot, SnapshotStore, StorageError};
-use biglock_doubles::disk::FakeDisk;
-
-use super::reference::{check_data, head, snapshot};
-use super::workload::Step::{self, *};
-use super::workload::{CHUNK, Driver, Layout, pass, receive, save};
+use self::aftermath::*;
+use self::cases::{Case, Scope};
+use self::operations::Operation;
+use self::scene::Scene;
+use self::states::*;
+use super::STORAGE;
+use super::workload::pass;
 use crate::checker;
-use crate::world::{World, at};
+use crate::harness::{Model, Size, apart, unrecorded};
+use crate::world::World;
 
-/// Creates a storage with a snapshot up to entry 2, and one large log record with entries 5 to 7.
-pub fn used(world: &World, layout: Layout) -> Driver {
-    let mut driver = Driver::empty(world, layout);
-    driver.run(&[Reopen, Put(20), Append(3, 250), Jobs]);
-    if matches!(layout, Layout::Filled) {
-        // Fill half of the segment, so that the next segment's file is preallocated now and not
-        // during the race.
-        driver.run(&[Append(1, 200), Jobs]);
-    }
-    driver
-}
-
-/// Ends the setup. From now on, loom interleaves the file operations.
-fn share(world: &World, driver: Driver) -> Arc<Mutex<Driver>> {
-    world.run.forget();
-    world.run.register_lock(driver.opened().storage.monitor());
-    driver.folder.controls().mutexes = Some(Default::default());
-    Arc::new(Mutex::new(driver))
-}
-
-/// Lets the disk thread run these steps, and checks the storage when all threads have ended.
-fn race(world: &World, driver: Driver, steps: &'static [Step]) {
-    race_and_check(world, driver, steps, || {});
-}
-
-/// Like [`race`], and also runs `check` when all threads have ended.
-pub fn race_and_check(
-    world: &World,
-    driver: Driver,
-    steps: &'static [Step],
-    check: impl FnOnce() + Send + 'static,
-) {
-    let driver = share(world, driver);
-    let there = driver.clone();
-    world.thread("disk", move |_| there.lock().unwrap().run(steps));
-    world.finally(move || {
-        // Only the storage thread is left. It runs until it sleeps.
-        checker::stop_exploring();
-        checker::yield_now();
-        check();
-        let mut driver = driver.lock().unwrap();
-        driver.folder.controls().mutexes = None;
-        driver.folder.controls().during_sync = None;
-        if driver.open.is_some() {
-            driver.run(&[Idle, Jobs]);
-            checker::yield_now();
-            driver.check_freed();
-            let left = driver.folder.list("", ".new");
-            assert!(
-                left.is_empty(),
-                "an unfinished file keeps its room: {left:?}"
-            );
-            driver.check_readers();
-        }
-        driver.check_durable();
-        continue_after_race(&mut driver);
-    });
-}
-
-/// Makes the storage start two more log segments, and then reopens it. If the race has corrupted a
-/// preallocated file, that shows only once a segment uses the file.
-fn continue_after_race(driver: &mut Driver) {
-    driver.folder.world.run.close();
-    driver.folder.disk.limit(None);
-    if driver.open.is_none() {
-        driver.run(&[Reopen]);
-    }
-    let segments = |driver: &Driver| driver.folder.list("log-", ".biglock").len();
-    let (before, sizes) = (segments(driver), driver.layout.sizes());
-    let full = Append(1, sizes.long.min(sizes.longest_spare) as usize);
-    for _ in 0..3 {
-        if segments(driver) < before + 2 {
-            driver.run(&[full, Jobs]);
-            checker::yield_now();
-        }
-    }
-    assert!(
-        segments(driver) >= before + 2,
-        "a full segment has no successor"
-    );
-    driver.run(&[Reopen, Close]);
-}
-
-/// Races the node's disk thread against the storage's own background thread.
-pub fn background(world: &World) {
-    const FULL: Step = Append(1, 900);
-    // Each case has a layout, setup steps that queue work for the storage thread, and steps that
-    // race with that work.
-    let cases: [(Layout, &[Step], &[Step]); 7] = [
-        (Layout::Prepared, &[], &[FULL, FULL, Vote]),
-        (Layout::Prepared, &[Put(20)], &[FULL]),
-        (Layout::Created, &[Put(20), Save(0, 20)], &[Compact(0)]),
-        (Layout::Filled, &[Put(20)], &[Save(0, 10)]),
-        (Layout::Prepared, &[FULL], &[FULL, FULL]),
-        (Layout::Created, &[Put(20)], &[Close]),
-        (Layout::Prepared, &[FULL], &[Vote, Idle, Close]),
-    ];
-    let (layout, before, steps) = world.choose(cases);
-    let mut driver = used(world, layout);
-    let storage = driver.storage().disk().expect("it is one");
-    storage.start_thread().expect("loom gives threads");
-    if matches!(steps.last(), Some(Close)) {
-        // Make an fsync take 1 ms. The storage thread pauses after a slow fsync, and closing the
-        // storage must interrupt that pause.
-        let monitor = storage.monitor();
-        let slow = move || pass(&monitor, "storage", Duration::from_millis(1));
-        driver.folder.controls().during_sync = Some(("log.next", Box::new(slow)));
-    }
-    checker::yield_now();
-    driver.run(before);
-    race(world, driver, steps);
-}
-
-/// The background thread's directory fsync fails while a segment or an identity file is renamed.
-pub fn failed_fsync(world: &World) {
-    // The first write after a snapshot starts a segment.
-    let cases: [(&[Step], Step); 2] = [(&[Put(20)], Vote), (&[Put(20), Vote], Register)];
-    let (before, step) = world.choose(cases);
-    let mut driver = used(world, Layout::Created);
-    let storage = driver.storage().disk().expect("it is one");
-    storage.start_thread().expect("loom gives threads");
-    checker::yield_now();
-    driver.run(before);
-    driver.folder.controls().fails_directory_syncs = true;
-    let driver = share(world, driver);
-    let there = driver.clone();
-    world.thread("disk", move |_| {
-        let mut driver = there.lock().unwrap();
-        driver.folder.controls().spared_thread = Some(loom::thread::current().id());
-        let outcome = match driver.step(step) {
-            Ok(()) => "an error is tolerated",
-            Err(_) => "an error is returned",
-        };
-        driver.folder.world.reached(outcome);
-    });
-    world.finally(move || {
-        checker::stop_exploring();
-        checker::yield_now();
-        let mut driver = driver.lock().unwrap();
-        assert!(driver.folder.controls().has_failed, "no fsync has failed");
-        driver.folder.controls().mutexes = None;
-        driver.folder.controls().fails_directory_syncs = false;
-        driver.check_durable();
-        driver.folder.world.run.close();
-        driver.run(&[Reopen]);
-        driver.check_durable();
-    });
-}
-
-/// Races a log or snapshot reader against the disk thread, which here also runs the background
-/// jobs.
-pub fn readers(world: &World) {
-    let mut driver = used(world, Layout::Prepared);
-    driver.run(&[Append(1, 20), Save(0, 20)]);
-    let (expected, there) = (driver.expected.clone(), world.clone());
-    let outcome = move |succeeds| {
-        there.reached(if succeeds {
-            "a reader succeeds"
-        } else {
-            "a reader is too late"
-        })
+/// Each row has a name, a scope, the number of threads to start, the groups of states, the end of
+/// the property, and the goals. A model of the operation `Jobs` starts only one thread, because the
+/// storage has the other.
+#[rustfmt::skip]
+macro_rules! models {
+    ($($name:literal, $scope:ident, $threads:expr, $states:expr, $end:literal, $goals:expr;)*) => {
+        &[$(Model {
+            name: $name,
+            property: concat!("no race in the storage loses data or fails needlessly", $end),
+            size: if matches!(Scope::$scope, Scope::Wider) { Size::Larger } else { Size::Default },
+            threads: $threads,
+            goals: $goals,
+            body: |world| {
+                static CASES: OnceLock<Vec<Case>> = OnceLock::new();
+                choose_race(world, &CASES, $states, $threads == 1, Scope::$scope);
+            },
+            ..STORAGE
+        },)*]
     };
-    if world.choose([true, false]) {
-        // Each case has the disk thread's steps, the indexes that are read concurrently, and
-        // whether those reads must succeed.
-        let cases: [(&[Step], &[u64], bool); 4] = [
-            (&[Replace(2, 2)], &[5, 6], true),
-            (&[Compact(2), Jobs], &[7], true),
-            (
-                &[Compact(0), Jobs, Append(1, 900), Jobs, Append(3, 250)],
-                &[7],
-                false,
-            ),
-            (&[Close], &[5], false),
-        ];
-        let (steps, indexes, is_kept) = world.choose(cases);
-        let reader = driver.opened().reader();
-        world.thread("reader", move |_| {
-            for &index in indexes {
-                let read = expected.read(&*reader, index, index, 0);
-                assert!(
-                    read.is_ok() || !is_kept,
-                    "the log reader misses an entry that must be kept: {read:?}"
-                );
-                outcome(read.is_ok());
-            }
-        });
-        return race(world, driver, steps);
-    }
-    // This snapshot is large enough that its file is freed in several steps.
-    driver.run(&[Put(1600), Jobs]);
-    let old = driver
-        .expected
-        .stored
-        .snapshot
-        .clone()
-        .expect("it was written");
-    let cases: [(&[Step], &[Step]); 3] = [
-        (&[Put(20)], &[Jobs, Save(0, 20)]),
-        (&[Put(20)], &[Jobs]),
-        (&[Put(20), Put(20)], &[Jobs]),
-    ];
-    let (before, steps) = world.choose(cases);
-    driver.run(before);
-    let store = driver.opened().store.clone();
-    world.thread("transfer", move |_| {
-        let read = store
-            .open(old.last)
-            .map(|mut data| check_data(&mut *data, &old));
-        outcome(read.is_ok());
+}
+
+const PAUSES: &str = "the end of a pause for the log";
+const MAKES_ROOM: &str = "the end of other work on files";
+const AWAITS_FSYNC: &str = "other directory fsyncs";
+const AWAITS_JOB: &str = "a job of the storage";
+
+pub const MODELS: &[Model] = models! {
+    "storage-races-log", Short, 2, &[LOG], " while the log grows",
+        &[FAILS_SERIALLY, "the end of all changes of files", "a segment is freed"];
+    "storage-races-snapshots", Short, 2, &[SNAPSHOTS], " while snapshots arrive or become obsolete",
+        &[FAILS_SERIALLY, "a snapshot is freed"];
+    "storage-races-full-disk", Short, 2, &[FULL_DISK], " on a nearly full disk",
+        &[FAILS_SERIALLY];
+    "storage-races-corrupt", Short, 2, &[CORRUPT], " if a record is corrupt",
+        &[FAILS_SERIALLY, REPAIRED];
+    "storage-races-lost-files", Short, 2, &[LOST_FILES], " after a file was lost",
+        &[WARNING, ALL_CLEAR, REPAIRED];
+    "storage-races-failed-fsync", Short, 2, &[FAILED_FSYNC], " if a directory fsync fails",
+        &[FAILS_SERIALLY];
+    "storage-races-beside", Short, 2, &[BESIDE], " beside the log of another storage",
+        &[WARNING, AWAITS_JOB];
+    "storage-races-background", Short, 1, GROUPS, " with the background thread",
+        &[AWAITS_JOB, PAUSES, MAKES_ROOM];
+    "storage-races-long", Long, 2, GROUPS, " if the operations are long",
+        &[GIVES_WAY, MAKES_ROOM, ALL_CLEAR, FSYNC_FAILS, AWAITS_FSYNC, AWAITS_JOB];
+    "storage-races-long-background", Long, 1, GROUPS, " with a long job of the background thread",
+        &[AWAITS_JOB, FSYNC_FAILS, AWAITS_FSYNC];
+    "wider-storage-races", Wider, 2, GROUPS, ", in every interleaving of longer operations",
+        &[GIVES_WAY, MAKES_ROOM];
+    "wider-storage-races-background", Wider, 1, GROUPS, ", in every interleaving with longer jobs",
+        &[AWAITS_JOB];
+};
+
+fn choose_race(
+    world: &World,
+    cases: &'static OnceLock<Vec<Case>>,
+    groups: &[&'static [State]],
+    has_jobs: bool,
+    scope: Scope,
+) {
+    let cases = cases.get_or_init(|| {
+        let states = Vec::from_iter(groups.iter().copied().flatten());
+        let world = world.clone();
+        apart(move || cases::plan(&world, &states, has_jobs, scope))
     });
-    race(world, driver, steps);
+    if scope == Scope::Long {
+        world.run.bound_preemptions();
+    }
+    race(world, &cases[world.run.choose(cases.len())]);
 }
 
-/// Stores `new` as a locally taken snapshot if `saves`, and otherwise as one received from a
-/// leader.
-fn put(store: &dyn SnapshotStore, new: &Snapshot, saves: bool) -> Result<(), StorageError> {
-    if saves {
-        return save(store, new);
+fn race(world: &World, case: &'static Case) {
+    let scene = Arc::new(unrecorded(|| {
+        Scene::new(world, case.state, case.has_thread)
+    }));
+    world.run.forget();
+    world.note("disk", &case.text);
+    world.run.register_lock(scene.monitor.clone());
+    scene.share(case.operations);
+    if case.has_thread {
+        // Make an fsync take 1 ms, so that the background thread pauses if the log is busy.
+        let monitor = scene.monitor.clone();
+        let slow = move || pass(&monitor, "storage", Duration::from_millis(1));
+        scene.folder.controls().during_sync = Some(("log.next", Box::new(slow)));
     }
-    receive(store, new, 0, new.data.len())?;
-    store.complete(&head(new))
-}
-
-/// Saves or receives a snapshot while the storage deletes an obsolete snapshot, or closes.
-pub fn snapshots(world: &World) {
-    let mut driver = used(world, Layout::Filled);
-    driver.run(&[Put(20)]);
-    let (saves, closes) = (world.choose([true, false]), world.choose([true, false]));
-    if closes {
-        driver.run(&[Jobs]);
-    }
-    let new = snapshot(at(2, 30), if closes { CHUNK + 1 } else { 1 });
-    let (store, folder) = (driver.opened().store.clone(), driver.folder.clone());
-    world.thread(if saves { "snapshot" } else { "transfer" }, move |_| {
-        if let Err(error) = put(&*store, &new, saves) {
-            assert!(closes, "the storage fails on a sound disk: {error}");
-            return folder.world.reached("a snapshot is refused");
+    for (side, operation) in case.operations.into_iter().enumerate() {
+        // The storage's own thread runs the jobs.
+        if operation != Operation::Jobs {
+            let scene = scene.clone();
+            world.thread(operation.thread().name(), move |_| {
+                if let Err(error) = operation.run(&scene) {
+                    check_failure(case, &scene, side, &error);
+                }
+            });
         }
-        let name = "snapshot-000000000030-2.biglock";
-        let durable = FakeDisk::new(folder.disk.state().crashed(|_, _| false));
-        assert!(
-            durable.file(name).is_some() && durable.content(name) == folder.disk.content(name),
-            "a stored snapshot is not durable"
-        );
-        folder.world.reached("a snapshot is stored");
-    });
-    race(world, driver, if closes { &[Close] } else { &[Jobs] });
-}
-
-/// Fills the current log segment, and leaves `room` bytes of free disk space.
-fn fill(driver: &mut Driver, room: usize) {
-    driver.folder.disk.limit(Some(6000));
-    driver.run(&[Append(1, 5000)]);
-    driver.folder.disk.limit(Some(room));
-}
-
-/// Races a snapshot against a log write on a nearly full disk. There is space for the snapshot and
-/// its required headroom, but not for the log write as well, so the snapshot may have to give way.
-pub fn room_of_snapshot(world: &World) {
-    let mut driver = used(world, Layout::Tight);
-    fill(&mut driver, 4 * CHUNK + 150);
-    let (new, saves) = (snapshot(at(2, 30), 2 * CHUNK), world.choose([true, false]));
-    let (store, there) = (driver.opened().store.clone(), world.clone());
-    world.thread(
-        if saves { "snapshot" } else { "transfer" },
-        move |_| match put(&*store, &new, saves) {
-            Ok(()) => {
-                check_data(&mut *store.open(new.last).expect("it is stored"), &new);
-                there.reached("a snapshot is stored");
-            }
-            Err(error) => {
-                let is_refusal = error.to_string().contains("room for a further snapshot");
-                assert!(is_refusal, "a full disk counts as a failure: {error}");
-                there.reached("a snapshot is abandoned");
-            }
-        },
-    );
-    race(world, driver, &[Append(1, 20)]);
-}
-
-/// Races the preallocation of the next segment against a log write. The disk has space for only one
-/// of them, and the log write must succeed.
-pub fn room_of_spare(world: &World) {
-    let mut driver = used(world, Layout::Prepared);
-    // Use up the preallocated file, so that the storage thread has to create another.
-    driver.run(&[Jobs, Append(1, 900), Append(1, 20)]);
-    let storage = driver.storage().disk().expect("it is one");
-    storage.start_thread().expect("loom gives threads");
-    checker::yield_now();
-    fill(&mut driver, 4096 + 30);
-    race(world, driver, &[Append(1, 20)]);
-}
-
-/// The transfer thread discards an obsolete received snapshot, while the storage deletes old files
-/// or closes.
-pub fn obsolete_part(world: &World) {
-    const WHOLE: usize = 2 * CHUNK;
-    let mut driver = used(world, Layout::Filled);
-    driver.run(&[Put(20), Jobs]);
-    let covered = driver.expected.stored.log.before().index;
-    // Each case has the received snapshot's last index, the number of its bytes that have arrived,
-    // and the disk thread's concurrent steps.
-    let cases: [(u64, usize, &[Step]); 4] = [
-        (covered, CHUNK, &[Jobs]),
-        (covered, CHUNK, &[Close]),
-        (covered - 1, WHOLE, &[Jobs]),
-        (covered + 1, CHUNK, &[Jobs]),
-    ];
-    let (index, received, steps) = world.choose(cases);
-    let (store, folder) = (driver.opened().store.clone(), driver.folder.clone());
-    let sent = snapshot(at(2, index), WHOLE);
-    receive(&*store, &sent, 0, received).expect("the disk is sound");
-    if received == WHOLE {
-        store.complete(&head(&sent)).expect("the disk is sound");
     }
-    world.thread("transfer", move |_| {
-        store.discard_partial(covered);
-        if index > covered {
-            receive(&*store, &sent, received, WHOLE).expect("a newer part is kept");
-            store.complete(&head(&sent)).expect("a newer part is kept");
-            folder.world.reached("a newer part is kept");
-        } else if received < WHOLE && folder.list("received-", "").is_empty() {
-            folder.world.reached("a covered part is deleted");
-        }
+    let world = world.clone();
+    world.clone().finally(move || {
+        // At most the storage's own thread is left. It runs until it sleeps.
+        checker::stop_exploring();
+        checker::yield_now();
+        world.run.close();
+        unrecorded(|| aftermath::check(case, &scene));
     });
-    race(world, driver, steps);
 }

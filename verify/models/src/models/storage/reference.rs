@@ -1,7 +1,7 @@
 //! Tracks what a storage is expected to contain, and compares the real storage with it.
 
 use std::collections::BTreeMap;
-use std::io::SeekFrom;
+use std::io::{self, SeekFrom};
 
 use biglock::raft::Identity;
 use biglock::{
@@ -180,17 +180,20 @@ pub fn head(of: &Snapshot) -> SnapshotHead {
 
 /// Checks an open snapshot's data by reading it twice: from the middle, and from the start.
 pub fn check_data(data: &mut dyn SnapshotData, expected: &Snapshot) {
+    if let Err(error) = compare_data(data, expected) {
+        panic!("{WRONG_DATA}: {error}");
+    }
+}
+
+pub const WRONG_DATA: &str = "an open snapshot does not return what was written";
+
+/// Like [`check_data`], but returns the error of a failed read.
+pub fn compare_data(data: &mut dyn SnapshotData, expected: &Snapshot) -> io::Result<()> {
     for from in [expected.data.len() / 2, 0] {
         let mut found = Vec::new();
-        let read = data
-            .seek(SeekFrom::Start(from as u64))
-            .and_then(|_| data.read_to_end(&mut found));
-        if let Err(error) = read {
-            panic!("an open snapshot does not return what was written: {error}");
-        }
-        assert!(
-            found == expected.data[from..],
-            "an open snapshot does not return what was written"
-        );
+        data.seek(SeekFrom::Start(from as u64))?;
+        data.read_to_end(&mut found)?;
+        assert!(found == expected.data[from..], "{WRONG_DATA}");
     }
+    Ok(())
 }

@@ -6,8 +6,12 @@ use std::sync::{Arc, Mutex};
 
 use biglock::disk_parts::DiskState;
 use biglock::lock::Monitor;
+use biglock::lock::sync::is_exploring;
 use biglock::raft::{Identity, StorageId};
-use biglock::{Batch, DiskStorage, Outside, Storage, StorageError, Stored, WithSnapshotFiles};
+use biglock::{
+    Batch, DiskStorage, Outside, Storage, StorageError, Stored, WithSnapshotFiles, codec,
+};
+use biglock_doubles::disk::FakeDisk;
 
 use super::folder::ModelFolder;
 use super::{File, Folder};
@@ -42,10 +46,14 @@ impl Subject {
         }
     }
 
+    /// Runs the pending jobs. If the storage has a background thread, lets that thread run them,
+    /// unless loom is choosing which thread runs.
     pub fn run_jobs(&self) {
-        match self {
-            Subject::Disk(storage) => storage.run_jobs(),
-            Subject::Files(_) => checker::yield_now(),
+        if let Subject::Disk(storage) = self {
+            storage.run_jobs();
+        }
+        if !is_exploring() {
+            checker::yield_now();
         }
     }
 
@@ -60,13 +68,16 @@ pub type Versions = Arc<Mutex<Vec<(Stored, Identity)>>>;
 
 /// A fake of a user-written log storage.
 ///
-/// Its states are kept in `versions`, and its file holds only the current version's number. That
+/// Its states are kept in `versions`, and its file begins with the current version's number. That
 /// file is on the fake disk, so its writes can fail or be lost like any others. A write does not
 /// fsync the directory, because that would hide a missing fsync in `WithSnapshotFiles`.
 pub struct OtherLog {
+    disk: FakeDisk,
     file: Box<dyn File>,
     versions: Versions,
     content: (Stored, Identity),
+    /// Whether each write lets the storage thread finish all its pending jobs first.
+    pub is_slow: bool,
 }
 
 impl OtherLog {
@@ -75,7 +86,7 @@ impl OtherLog {
     pub fn open(folder: &ModelFolder, versions: Versions) -> Result<OtherLog, StorageError> {
         let exists = folder.disk.file(Self::NAME).is_some();
         let number = exists.then(|| folder.disk.content(Self::NAME));
-        let number = number.and_then(|bytes| Some(u64::from_le_bytes(bytes.try_into().ok()?)));
+        let number = number.and_then(|bytes| Some(u64::from_le_bytes(*bytes.first_chunk()?)));
         let known = number.and_then(|number| number.checked_sub(1));
         let file = match known {
             Some(_) => folder.open(Self::NAME),
@@ -87,9 +98,11 @@ impl OtherLog {
         };
         let content = known.map(|index| versions.lock().unwrap()[index as usize].clone());
         let mut log = OtherLog {
+            disk: folder.disk.clone(),
             file: file.map_err(failed)?,
             versions,
             content: content.unwrap_or((Stored::default(), identity)),
+            is_slow: true,
         };
         // A storage may only return durable state, but what we just read may have come from the
         // page cache. Write it again to make it durable.
@@ -125,8 +138,18 @@ impl Storage for OtherLog {
     }
 
     fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
-        // Simulate a slow write, by letting the storage thread finish all its pending jobs first.
-        checker::yield_now();
+        if self.is_slow {
+            checker::yield_now();
+        }
+        // On a disk of limited size, a batch needs as much space as it would in a real log.
+        if self.disk.room().is_some() {
+            let end = self.file.length().map_err(failed)?;
+            let written = self.file.write_at(end, &codec::encode(&batch));
+            if let Err(why) = written {
+                self.file.shorten(end).map_err(failed)?;
+                return Err(StorageError::no_room(why.to_string()));
+            }
+        }
         if batch.registry.is_some() {
             self.content.1.registry.clone_from(&batch.registry);
         }

@@ -21,7 +21,7 @@ use crate::world::{World, at};
 pub const NODE: NodeId = NodeId(1);
 pub const CHUNK: usize = 256;
 /// The size in bytes of each snapshot that the workloads receive from a leader.
-const RECEIVED: usize = 6 * CHUNK;
+pub const RECEIVED: usize = 6 * CHUNK;
 
 /// The storage configuration under test, mainly how its log segments are allocated.
 #[derive(Clone, Copy, Debug)]
@@ -32,10 +32,18 @@ pub enum Layout {
     Filled,
     /// Small segments, each in a newly created file.
     Created,
-    /// Like `Created`, but a snapshot must leave some disk space free (the headroom).
-    Tight,
     /// No segments: the storage is a `WithSnapshotFiles` that wraps another log.
     OtherLog,
+    /// For races, in which every further step multiplies the search. Only the first write after a
+    /// snapshot starts a segment, and only a file larger than a segment is freed in steps.
+    Raced {
+        /// Whether the next segment is preallocated.
+        spare: bool,
+        /// Whether a snapshot must leave some disk space free.
+        headroom: bool,
+        /// Whether the storage is a `WithSnapshotFiles`.
+        other_log: bool,
+    },
 }
 
 impl Layout {
@@ -43,31 +51,45 @@ impl Layout {
         let mut sizes = Sizes::default();
         (sizes.long, sizes.shortest_spare) = match self {
             Layout::Prepared | Layout::OtherLog => (900, 4096),
-            Layout::Filled => (20_000, 4096),
-            Layout::Created | Layout::Tight => (900, u64::MAX),
+            Layout::Filled | Layout::Raced { spare: true, .. } => (20_000, 4096),
+            Layout::Created => (900, u64::MAX),
+            Layout::Raced { .. } => (20_000, u64::MAX),
         };
-        sizes.long_after_snapshot = sizes.long / 8;
+        (sizes.long_after_snapshot, sizes.freed) = match self {
+            Layout::Raced { .. } => (100, 4096),
+            _ => (sizes.long / 8, 1500),
+        };
         sizes.longest_spare = 4096;
-        sizes.freed = 1500;
-        if !matches!(self, Layout::Tight) {
+        if !matches!(self, Layout::Raced { headroom: true, .. }) {
             sizes.headroom = 0;
         }
         sizes.stride = 400;
         sizes.piece = CHUNK;
         sizes
     }
+
+    pub fn has_other_log(self) -> bool {
+        matches!(
+            self,
+            Layout::OtherLog
+                | Layout::Raced {
+                    other_log: true,
+                    ..
+                }
+        )
+    }
 }
 
 /// One operation of a workload. Any step is valid in any state of an open storage.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Step {
     Vote,
     /// Writes a new `Registry`, which identifies the cluster and its members' data directories.
     Register,
     /// `Append(count, size)` appends `count` entries with commands of `size` bytes.
     Append(u64, usize),
-    /// `Replace(old, new)` replaces the last `old` entries with `new` entries of a new term.
-    Replace(u64, u64),
+    /// `Replace(old, new, size)` replaces the last `old` entries with `new` entries of a new term.
+    Replace(u64, u64, usize),
     /// `Save(behind, length)` saves a snapshot file of `length` bytes, which covers all but the
     /// last `behind` entries.
     Save(u64, usize),
@@ -80,6 +102,8 @@ pub enum Step {
     /// Receives the given number of bytes of a leader's snapshot, which ends beyond the current
     /// log.
     Receive(usize),
+    /// Receives the rest of the leader's snapshot, which then waits for a `Compact`.
+    Complete,
     /// Receives the rest of the leader's snapshot, and makes it the current snapshot.
     Install,
     /// Gives up the snapshot that is being received.
@@ -94,6 +118,13 @@ pub enum Step {
     Jobs,
     /// Lets a minute pass.
     Idle,
+    /// From now on, the disk has this many free bytes.
+    Room(usize),
+    /// Leaves a trace of a torn write behind the last record, so that `Reopen` starts a segment.
+    Tear,
+    /// Closes the storage.
+    Stop,
+    /// Closes the storage, and checks that it has deleted all obsolete files.
     Close,
     Reopen,
 }
@@ -102,7 +133,7 @@ pub enum Step {
 pub struct Open {
     pub storage: Subject,
     pub store: Arc<dyn SnapshotStore>,
-    reader: Option<Arc<dyn LogReader>>,
+    pub reader: Option<Arc<dyn LogReader>>,
 }
 
 impl Open {
@@ -112,9 +143,9 @@ impl Open {
 }
 
 /// What [`Step::Hold`] has opened.
-struct Held {
-    expected: Snapshot,
-    data: Box<dyn SnapshotData>,
+pub struct Held {
+    pub expected: Snapshot,
+    pub data: Box<dyn SnapshotData>,
     log: Option<Arc<dyn LogReader>>,
 }
 
@@ -127,10 +158,15 @@ pub struct Driver {
     /// The crash points that were recorded while `Controls::tape` was set. Each is a disk state,
     /// with the contents that the storage must recover from it.
     pub moments: Vec<(State, Arc<Reference>)>,
-    saved: Option<Snapshot>,
+    /// The complete snapshot that the next `Compact` makes current.
+    pub saved: Option<Snapshot>,
+    /// The snapshot that was current before the current one.
+    pub replaced: Option<Snapshot>,
     /// The snapshot that is being received, and how many bytes of it have arrived.
     pub transfer: Option<(Snapshot, usize)>,
-    held: Vec<Held>,
+    pub held: Vec<Held>,
+    /// Whether a `DiskStorage` is opened with its background thread.
+    pub has_thread: bool,
     /// The number of the oldest write that was still needed at the last compaction or restart. Log
     /// segments that end before this write must be deleted.
     needed: u64,
@@ -146,8 +182,10 @@ impl Driver {
             open: None,
             moments: Vec::new(),
             saved: None,
+            replaced: None,
             transfer: None,
             held: Vec::new(),
+            has_thread: false,
             needed: 0,
         }
     }
@@ -162,11 +200,6 @@ impl Driver {
 
     pub fn storage(&mut self) -> &mut Subject {
         &mut self.open.as_mut().expect("the storage is open").storage
-    }
-
-    /// The number of snapshots that are held open.
-    pub fn held(&self) -> usize {
-        self.held.len()
     }
 
     /// Runs steps that must succeed.
@@ -193,10 +226,10 @@ impl Driver {
                 self.write(batch, false)?;
             }
             Step::Append(many, size) => self.write(self.entries(0, last + 1, many, size), false)?,
-            Step::Replace(old, new) => {
+            Step::Replace(old, new, size) => {
                 self.saved = None;
                 let from = (last + 1).saturating_sub(old).max(first);
-                self.write(self.entries(1, from, new, 30), false)?;
+                self.write(self.entries(1, from, new, size), false)?;
             }
             Step::Save(behind, length) => {
                 let index = last.saturating_sub(behind).max(first);
@@ -224,11 +257,15 @@ impl Driver {
                 self.write(batch.with_snapshot(new), false)?;
             }
             Step::Receive(bytes) => drop(self.receive(bytes)?),
-            Step::Install => {
+            Step::Complete => {
                 let whole = self.receive(RECEIVED)?;
                 self.transfer = None;
                 self.opened().store.complete(&head(&whole))?;
-                self.write(self.batch(0).with_snapshot(whole), true)?;
+                self.saved = Some(whole);
+            }
+            Step::Install => {
+                self.step(Step::Complete)?;
+                self.step(Step::Compact(0))?;
             }
             Step::Abandon => self.transfer = None,
             Step::Hold => {
@@ -252,6 +289,9 @@ impl Driver {
                 "disk",
                 Duration::from_secs(60),
             ),
+            Step::Room(bytes) => self.folder.disk.limit(Some(bytes)),
+            Step::Tear => self.folder.flip_bit(0, 30),
+            Step::Stop => self.stop(),
             Step::Close => self.close(),
             Step::Reopen => self.reopen()?,
         }
@@ -300,6 +340,9 @@ impl Driver {
             );
         })?;
         self.record();
+        if compacts {
+            self.replaced.clone_from(&self.expected.stored.snapshot);
+        }
         self.expected.acknowledge();
         if compacts {
             self.needed = self.expected.oldest_write();
@@ -319,7 +362,8 @@ impl Driver {
         Ok(whole)
     }
 
-    fn record(&mut self) {
+    /// Moves the recorded crash points to `moments`, with the contents that are expected now.
+    pub fn record(&mut self) {
         if let Some(tape) = &mut self.folder.controls().tape {
             let expected = Arc::new(self.expected.clone());
             self.moments
@@ -327,10 +371,15 @@ impl Driver {
         }
     }
 
-    fn close(&mut self) {
+    fn stop(&mut self) {
         self.held.clear();
-        let was_open = self.open.take().is_some();
-        self.folder.controls().is_closed = true;
+        self.open = None;
+        self.folder.hand_over();
+    }
+
+    fn close(&mut self) {
+        let was_open = self.open.is_some();
+        self.stop();
         if was_open {
             self.check_freed();
         }
@@ -341,12 +390,16 @@ impl Driver {
         self.folder.controls().is_closed = false;
         let (folder, outside) = (Arc::new(self.folder.clone()), Outside::caller());
         let (sizes, clock) = (self.layout.sizes(), Clock::manual());
-        let mut storage = if matches!(self.layout, Layout::OtherLog) {
-            let log = OtherLog::open(&folder, self.expected.versions.clone())?;
+        let mut storage = if self.layout.has_other_log() {
+            let mut log = OtherLog::open(&folder, self.expected.versions.clone())?;
+            log.is_slow = matches!(self.layout, Layout::OtherLog);
             Subject::Files(WithSnapshotFiles::open_in(log, folder, sizes, clock)?.into())
         } else {
             Subject::Disk(DiskStorage::open_in(folder, NODE, sizes, clock)?.into())
         };
+        if let Some(storage) = storage.disk().filter(|_| self.has_thread) {
+            storage.start_thread()?;
+        }
         let store = storage.get().snapshot_store().expect("it has one");
         let reader = storage
             .disk()
