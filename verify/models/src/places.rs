@@ -100,7 +100,13 @@ pub(super) fn record(place: Place, operation: Operation, is_in_race: bool) {
                 let latest = record.wake_ups.iter_mut().rfind(is_own);
                 latest.into_iter().for_each(|woke| woke.has_step = true);
             }
-            Step::Entered | Step::Woke => record.holders.push((thread::current().id(), section)),
+            Step::Entered | Step::Woke => {
+                record.holders.push((thread::current().id(), section));
+                // A thread requests its first lock before the race begins, but gets it in the race.
+                if is_raced && matches!(step, Step::Entered) {
+                    record.reach(place);
+                }
+            }
             Step::Left(_) | Step::Waits(_) => record.release(),
             _ => {}
         },
@@ -116,9 +122,7 @@ pub(super) fn record(place: Place, operation: Operation, is_in_race: bool) {
                 });
             }
             if is_raced {
-                record
-                    .reached
-                    .insert(std::ptr::from_ref(place).addr(), place);
+                record.reach(place);
             }
         }
     });
@@ -132,6 +136,10 @@ pub(crate) fn wake_ups() -> Vec<WakeUp> {
 }
 
 impl Record {
+    fn reach(&mut self, place: Place) {
+        self.reached.insert(std::ptr::from_ref(place).addr(), place);
+    }
+
     fn release(&mut self) {
         if self.holders.len() <= 1 {
             return self.holders.clear();

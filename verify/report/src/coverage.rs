@@ -2,7 +2,8 @@
 //!
 //! A scanner finds these *sites* in the source: `calls` lists the calls in a file, and `sites`
 //! selects those that lock, wait or join. The models report the source locations that they reach.
-//! The check also fails if a model reports a location that the scanner missed.
+//! The check also fails if a model reports a location that the scanner missed. A site in the
+//! storage must be reached by one of its generated races, unless it only opens the storage.
 //!
 //! The sites are the calls of `Monitor::enter`, `wait_checked` and `wait_until`, and of `lock`,
 //! `wait`, `wait_soon` and `join` in `core/lock/src/sync.rs`. A macro or `#[track_caller]` function
@@ -53,6 +54,12 @@ const PROPERTY: &str = "a model reaches every critical section and wait of the s
 const UNREACHED: &str = "Add or extend a model in verify/models/src/models, so that one of its \
     threads runs this code; the set-up does not count, and a wait must sleep and wake. \
     `cargo verify NAME --coverage` lists what a model reaches.";
+
+/// The names of the models that race every pair of storage operations begin with this.
+const STORAGE_RACES: &str = "storage-races-";
+
+const UNRACED: &str = "Add an operation or a state in verify/models/src/models/storage/races, so \
+    that this code runs while another thread uses the storage.";
 
 const UNKNOWN: &str = "If the source changed after it was compiled, run again. Otherwise add \
     this form of call to verify/report/src/coverage/sites.rs.";
@@ -150,10 +157,16 @@ impl Coverage {
         row.exhausted = true;
         let unreached = self.sites.iter().filter(|(_, by)| all_ran && by.is_empty());
         let unreached: Vec<String> = unreached.map(|(site, _)| site.to_string()).collect();
+        let is_race = |model: &String| model.starts_with(STORAGE_RACES);
+        let unraced = self.sites.iter().filter(|(site, by)| {
+            all_ran && site.needs_storage_race() && !by.is_empty() && !by.iter().any(is_race)
+        });
+        let unraced: Vec<String> = unraced.map(|(site, _)| site.to_string()).collect();
         let unknown: Vec<String> = self.unknown.iter().map(Place::to_string).collect();
         let mut lines = Vec::new();
         for (heading, places, remedy) in [
             ("No model reaches", unreached, UNREACHED),
+            ("No race of the storage reaches", unraced, UNRACED),
             (
                 "Models lock or wait where the scanner found nothing, at",
                 unknown,

@@ -53,9 +53,18 @@ pub(super) struct Site {
     /// The name given to the critical section or wait, or else the name of the enclosing function.
     label: String,
     has_receiver: bool,
+    /// The name of the enclosing function.
+    function: String,
 }
 
 impl Site {
+    /// Whether this site belongs to the storage, and can run while another thread uses the storage.
+    /// That is so for every site except those that open and load it.
+    pub(super) fn needs_storage_race(&self) -> bool {
+        let opens = ["open_in", "load"].contains(&self.function.as_str());
+        is_within(&self.place.file, "core/storage/src") && !opens
+    }
+
     /// Whether `place`, a location reported at run time, refers to this site. For a method call,
     /// the columns must be equal. For a call like `Mutex::lock(..)`, `place` may be further left,
     /// because it points at `Mutex` while the site points at `lock`.
@@ -160,6 +169,7 @@ pub(super) fn find(files: &[File]) -> Vec<Site> {
             kind,
             label,
             has_receiver: call.has_receiver,
+            function: call.function.clone(),
         })
     };
     let mut sites: Vec<Site> = calls.iter().filter_map(site).collect();

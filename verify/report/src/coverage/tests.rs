@@ -159,6 +159,21 @@ fn an_unreached_site_fails_a_whole_run() {
 }
 
 #[test]
+fn a_site_of_the_storage_needs_a_race_unless_it_opens_the_storage() {
+    const FILE: &str = "core/storage/src/a.rs";
+    let source = "fn open_in() { m.lock() }\nfn load()    { m.lock() }\nfn write()   { m.lock() }";
+    let mut coverage = Coverage::of(&[(FILE.into(), source.into())]).unwrap();
+    let sites = [1, 2, 3].map(|line| place(FILE, line, 18));
+    coverage.add(&model("storage-workloads", "threads"), &sites);
+    assert!(coverage.row(false).passed());
+    let message = coverage.row(true).failure.unwrap().message;
+    let expected = format!("No race of the storage reaches 1 place:\n    {FILE}:3");
+    assert!(message.starts_with(&expected), "{message}");
+    coverage.add(&model("storage-races-log", "threads"), &sites[2..]);
+    assert!(coverage.row(true).passed());
+}
+
+#[test]
 fn a_reached_place_that_is_no_site_fails() {
     let mut coverage = coverage(&[("a.rs", "hidden(); m.lock()")]);
     coverage.add(&model("m", "threads"), &[place("verify/src/a.rs", 1, 1)]);
