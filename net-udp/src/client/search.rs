@@ -71,6 +71,9 @@ pub(super) enum Target {
     Any,
     /// This node.
     Only(NodeId),
+    /// Any node, but the call ends early once the client knows an address of this node. The call
+    /// passes `Any` to its [`Search`].
+    AddressOf(NodeId),
 }
 
 impl Target {

@@ -120,7 +120,18 @@ impl Servers {
     /// client's cluster. Such an address is known only second-hand, and may be unreachable from the
     /// client, for example behind a firewall.
     pub(super) fn is_unproven(&self, address: SocketAddr) -> bool {
-        !self.answered.contains_key(&address) && !self.is_listed(address)
+        !self.is_identified(address) && !self.is_listed(address)
+    }
+
+    /// Whether a node of the client's cluster has replied from `address`.
+    pub(super) fn is_identified(&self, address: SocketAddr) -> bool {
+        self.answered.contains_key(&address)
+    }
+
+    /// The configured addresses from which no node of the client's cluster has replied yet.
+    pub(super) fn unidentified(&self) -> BTreeSet<SocketAddr> {
+        let listed = self.listed_ips();
+        listed.filter(|at| !self.is_identified(*at)).collect()
     }
 
     /// Returns the next configured address in round-robin order, to try when a learned one is

@@ -6,6 +6,7 @@ mod long_answers;
 mod near_timeout;
 mod network;
 mod node;
+mod one_node;
 mod outages;
 mod pool;
 mod sender;

@@ -319,6 +319,34 @@ fn a_node_that_is_down_does_not_prevent_snapshots_of_the_others() {
 }
 
 #[test]
+fn a_snapshot_needs_neither_a_majority_nor_node_ids_in_the_list() {
+    let mut cluster = Cluster::start(3);
+    cluster.expect(&["put", "a", "1"], "");
+    let [down, _, survivor, _] = cluster.addresses.as_slice() else {
+        panic!("three addresses and a spare one");
+    };
+    let ask = |args: &[&str], servers: &str| {
+        run(&[args, &["--servers", servers, "--timeout-ms=30000"]].concat())
+    };
+    // After a read, the node has applied the write.
+    ask(&["get", "a"], survivor).succeeded();
+    cluster.nodes.drain(..2);
+
+    let name = survivor.replace("127.0.0.1", "localhost");
+    for (args, servers) in [
+        (&["snapshot"][..], survivor),
+        (&["snapshot"], &name),
+        (&["snapshot", "3"], survivor),
+        (&["snapshot", "3"], &format!("{down},{name}")),
+        (&["snapshot", "3"], &format!("1={down},{survivor}")),
+    ] {
+        let taken = ask(args, servers);
+        taken.succeeded();
+        assert!(taken.stdout.starts_with("node 3: to entry"), "{taken:?}");
+    }
+}
+
+#[test]
 fn nodes_and_commands_share_a_key_file() {
     let mut cluster = Cluster::reserve(2);
     let path = |name: &str| cluster.folder.path().join(name);

@@ -43,7 +43,7 @@ fn a_node_without_its_folder_is_refused_until_it_is_added_again() {
     fs::remove_dir_all(&folder).unwrap();
     let empty = start(&cluster, 3, &[]);
     empty.error_line(&["knows this node by another data folder"]);
-    let [first, _, third, _] = cluster.addresses.as_slice() else {
+    let [first, _, third, unused] = cluster.addresses.as_slice() else {
         panic!("three addresses and a spare one");
     };
     let remedy = "remove the node from the cluster, and add a node with a new ID";
@@ -51,8 +51,10 @@ fn a_node_without_its_folder_is_refused_until_it_is_added_again() {
     wait_for_status(first, &["refuses", "node 3 has another data folder"]);
     // Its clients learn the reason, too.
     let servers = format!("--servers=3={third}");
-    let ended = run_until(&["get", "a", &servers, "--timeout-ms=1500"], remedy);
-    ended.exited_with(5, &["node 3 has no leader", "another data folder", remedy]);
+    for list in [&servers, &format!("--servers={unused},{third}")] {
+        let ended = run_until(&["get", "a", list, "--timeout-ms=1500"], remedy);
+        ended.exited_with(5, &["node 3 has no leader", "another data folder", remedy]);
+    }
 
     // The advice asks for a new ID, but a reused one is not refused.
     cluster.run(&["members", "remove", "3"]).succeeded();

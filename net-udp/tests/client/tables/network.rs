@@ -279,7 +279,11 @@ impl HostLookups for Network {
         self.site().lookup = Some(name.clone());
     }
 
-    fn next(&self, _: Duration) -> Option<(NodeAddress, io::Result<Vec<SocketAddr>>)> {
-        Some((self.site().lookup.take()?, Ok(vec![address(2)])))
+    fn next(&self, wait: Duration) -> Option<(NodeAddress, io::Result<Vec<SocketAddr>>)> {
+        let mut site = self.site();
+        if site.lookup.is_none() {
+            site.pause(wait);
+        }
+        Some((site.lookup.take()?, Ok(vec![address(2)])))
     }
 }

@@ -19,6 +19,9 @@ use crate::fake_node::request;
 /// The tag of a node that knows no identity.
 pub const NO_IDENTITY: u64 = 1;
 
+/// The host of a member for which the list has no address.
+pub const NO_ADDRESS: u64 = 0;
+
 /// The bits of a request's number that have the tag, and the bit of a query.
 const TAG: u64 = 0x7fff_ffff << 32;
 const QUERY: u64 = 1 << 63;
@@ -272,7 +275,7 @@ impl Node {
 
     fn list_members(&self) -> Outcome {
         let member = |&(id, host)| {
-            let (voter, address) = (true, Some(address(host)));
+            let (voter, address) = (true, (host != NO_ADDRESS).then(|| address(host)));
             (NodeId(id), MemberInfo { voter, address })
         };
         Outcome::Members {

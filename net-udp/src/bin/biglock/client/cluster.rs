@@ -80,6 +80,10 @@ impl Cluster {
     }
 
     pub fn connect(&self) -> anyhow::Result<KvClient> {
+        Ok(KvClient::connect(self.config()?)?)
+    }
+
+    pub fn config(&self) -> anyhow::Result<ClientConfig> {
         let servers = self.servers();
         ensure!(
             !servers.is_empty(),
@@ -101,7 +105,7 @@ impl Cluster {
         config.keys = self.keys()?;
         // Allow the largest possible command, regardless of `--max-datagram`.
         config.max_command_bytes = Some(16 << 20);
-        Ok(KvClient::connect(config)?)
+        Ok(config)
     }
 
     /// The entries of all `--servers` flags, in the order given.
@@ -153,16 +157,21 @@ impl Cluster {
             }) => Some(*id),
             _ => None,
         });
-        let servers = self.servers();
-        let server = servers.iter().find(|server| server.id == without);
-        // If no server is listed with the ID from the error, we query the first server, which might
-        // be a different node. So the note takes its node ID from the status reply.
-        if without.is_some()
-            && let Some(server) = server.or(servers.first())
-            && let Ok((_, status)) = self.status(&server.addr, self.short_timeout())
-            && let Some(why @ NoLeader::Mismatched(_)) = status.no_leader
-        {
-            note(format_args!("{} has no leader: {why}", status.id));
+        let Some(without) = without else { return };
+        // Any address may lead to that node, so try the most likely ones first. The note takes its
+        // node ID from the status reply, because an earlier address may lead to a different node.
+        let mut servers = self.servers();
+        servers.sort_by_key(|server| (server.id != Some(without), server.id.is_some()));
+        for server in servers {
+            let Ok((_, status)) = self.status(&server.addr, self.short_timeout()) else {
+                continue;
+            };
+            if let Some(why @ NoLeader::Mismatched(_)) = status.no_leader {
+                return note(format_args!("{} has no leader: {why}", status.id));
+            }
+            if status.id == without {
+                return;
+            }
         }
     }
 }
