@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
+use crate::storage::descriptor_limit::explain;
 use crate::{ReadError, StorageError};
 
 /// An error while taking, saving or restoring a backup.
@@ -26,7 +27,7 @@ pub enum BackupError {
     #[error("cannot read the backup: {0}")]
     Input(#[source] io::Error),
     /// The file exists already, or cannot be written.
-    #[error("cannot write {}: {source}", path.display())]
+    #[error("cannot write {}: {}", path.display(), explain(.source))]
     Output {
         /// The file.
         path: PathBuf,
@@ -36,8 +37,9 @@ pub enum BackupError {
     /// All bytes were written, but a later step failed. The file was kept.
     #[error(
         "the whole backup was written to {}, so check and copy that file; the next step failed: \
-         {source}",
-        path.display()
+         {}",
+        path.display(),
+        explain(.source)
     )]
     #[non_exhaustive]
     Kept {

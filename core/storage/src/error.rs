@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::descriptor_limit;
+
 /// An error from a [`Storage`](crate::Storage). After a failed write the node stops and retries
 /// nothing, because the contents of the disk are unknown. After a failed read it replaces the data
 /// with a new snapshot if it can, and stops otherwise. A snapshot that runs [out of disk
@@ -20,6 +22,8 @@ pub struct StorageError {
     is_loss: bool,
     /// True if the storage ran out of space and kept none of the data, so that it is still usable.
     is_refusal: bool,
+    /// True if only a limit on file descriptors is at fault, and neither the disk nor the data.
+    lacks_descriptors: bool,
     #[source]
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
@@ -33,6 +37,7 @@ impl StorageError {
             message,
             is_loss: false,
             is_refusal: false,
+            lacks_descriptors: false,
             source: None,
         }
     }
@@ -71,8 +76,22 @@ impl StorageError {
 
     /// Creates an error with advice for the operator (`remedy`). The advice can be omitted later,
     /// if the node repairs the problem itself.
+    ///
+    /// If `problem` reports a limit on file descriptors, advice for that limit replaces `remedy`.
     #[doc(hidden)]
     pub fn with_remedy(problem: String, remedy: &str) -> StorageError {
+        let Some(raise) = descriptor_limit::remedy(&problem) else {
+            return StorageError::with_fixed_remedy(problem, remedy);
+        };
+        let remedy = format!("{raise}; the disk is not at fault, so keep the data directory");
+        StorageError {
+            lacks_descriptors: true,
+            ..StorageError::with_fixed_remedy(problem, &remedy)
+        }
+    }
+
+    /// Like `with_remedy`, for advice that applies whatever the cause is.
+    pub(crate) fn with_fixed_remedy(problem: String, remedy: &str) -> StorageError {
         StorageError {
             problem: problem.len(),
             ..StorageError::new(format!("{problem} ({remedy})"))
@@ -103,7 +122,9 @@ impl StorageError {
     /// Why a node stops because of this error.
     #[doc(hidden)]
     pub fn reason(&self) -> &'static str {
-        if self.is_loss {
+        if self.lacks_descriptors {
+            "it ran out of file descriptors"
+        } else if self.is_loss {
             "it cannot read its data"
         } else {
             "a write failed"

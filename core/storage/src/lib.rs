@@ -11,6 +11,8 @@
 #![forbid(unsafe_code)]
 
 mod compat;
+#[doc(hidden)]
+pub mod descriptor_limit;
 mod disk;
 mod error;
 mod memory;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use biglock::storage::descriptor_limit::explain;
 use thiserror::Error;
 
 use super::key_mistakes::likely_mistakes;
@@ -86,7 +87,7 @@ impl Checked {
 #[non_exhaustive]
 pub enum KeyError {
     /// The file cannot be read.
-    #[error("cannot read the key file {}: {source}", .file.display())]
+    #[error("cannot read the key file {}: {}", .file.display(), explain(.source))]
     Unreadable {
         /// The file.
         file: PathBuf,

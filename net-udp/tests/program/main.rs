@@ -10,6 +10,7 @@ mod client;
 mod cluster;
 mod dashes;
 mod demo;
+mod descriptor_limit;
 mod files;
 mod full_backlog;
 mod host_names;

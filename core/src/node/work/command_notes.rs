@@ -196,7 +196,9 @@ impl CommandNotes {
             Err(error) => tracing::warn!(
                 target: "biglock::disk",
                 "cannot write commands.biglock ({error}), so the next start may not notice a \
-                 changed command type: check the data directory and the free disk space"
+                 changed command type: {}",
+                biglock_storage::descriptor_limit::remedy(&error)
+                    .unwrap_or("check the data directory and the free disk space")
             ),
         }
     }

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use biglock_raft::NodeId;
 
-use crate::StorageError;
 use crate::error::means_no_room;
+use crate::{StorageError, descriptor_limit};
 
 /// The remedy for a node that lost data. The node cannot know whether it is the only member, or
 /// whether the others have the same fault, so the advice must be safe in those cases too.
@@ -76,6 +76,7 @@ pub(super) fn vanished(path: &Path) -> StorageError {
 
 /// The error for an active segment that has disappeared, if the log cannot continue in a new one.
 pub(super) fn vanished_without_successor(path: &Path, cause: &io::Error) -> StorageError {
+    let cause = descriptor_limit::explain(cause);
     vanished_with_detail(
         path,
         &format!(", and no new log file can be created: {cause}"),
@@ -89,7 +90,7 @@ fn vanished_with_detail(path: &Path, detail: &str) -> StorageError {
         "if it was only moved, or replaced by an up-to-date copy, start the node with it; \
          otherwise {REPLACE}"
     );
-    StorageError::with_remedy(problem, &remedy)
+    StorageError::with_fixed_remedy(problem, &remedy)
 }
 
 /// Like [`unreadable`], but reports an unexpected end of file as corruption. `part` names what was

@@ -2,6 +2,7 @@
 
 pub(crate) mod crashes;
 mod damage;
+mod descriptor_limit;
 mod failures;
 mod fake_disk;
 mod full_disk;

@@ -10,7 +10,7 @@ use anyhow::{Context, bail, ensure};
 use biglock::disk_parts::{COMMAND_NOTES, UNFINISHED, unfinished_message};
 use biglock::{NodeId, Term};
 
-use crate::{shell, value_parsers};
+use crate::{errors, shell, value_parsers};
 
 /// The name of the lock file. A running node locks both this file and one of its data files.
 pub const LOCK: &str = "lock";
@@ -95,9 +95,8 @@ impl NewFolder {
             .with_context(|| format!("cannot write to {}", self.path.display()))?;
         // A node may start from now on, so not even a failure may delete the files.
         (self.found, self.created) = (None, Vec::new());
-        let path = self.path.display();
-        sync(&self.path)
-            .with_context(|| format!("{path} was filled, but may not be durable: check the disk"))
+        let what = format!("{} was filled, but may not be durable", self.path.display());
+        sync(&self.path).map_err(|why| errors::with_remedy(why, &what, "check the disk"))
     }
 }
 

@@ -31,10 +31,14 @@ impl DiskStorage {
             && let Err(error) = self.write_identity()
         {
             let path = self.shared.folder.path(identity::FILE);
+            let remedy = match crate::descriptor_limit::remedy(&error) {
+                Some(_) => "raise the limit on open files, for example with `prlimit`",
+                None => "check the disk and its free space",
+            };
             tracing::warn!(
                 target: "biglock::disk",
-                "can't rewrite {}: {error}. Do not stop or restart this node; check the disk and \
-                 its free space, commit any write, and take another snapshot",
+                "can't rewrite {}: {error}. Do not stop or restart this node; {remedy}, commit any \
+                 write, and take another snapshot",
                 path.display()
             );
         }

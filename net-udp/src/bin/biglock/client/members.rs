@@ -270,12 +270,12 @@ fn make_voter(
         }
         return change(client, Change::Promote(id), true).map_err(after_first_step);
     }
-    let status = await_status(cluster, addr, &members).with_context(|| {
+    let status = await_status(cluster, addr, &members).map_err(|why| {
         let mut advice = format!("start it with the flags `--join --id {}`", id.0);
         if addr.ip().is_none() {
             advice += "; if the members resolve its name differently, run this on their machine";
         }
-        format!("the node does not respond: {advice}")
+        errors::with_remedy(why, "the node does not respond", &advice)
     })?;
     ensure!(
         status.id == id,

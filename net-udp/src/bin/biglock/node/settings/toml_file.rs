@@ -13,6 +13,7 @@ use toml::de::{DeTable, DeValue, Error};
 use super::options::NodeOptions;
 use super::text_file;
 use crate::election_options::ElectionOptions;
+use crate::errors;
 use crate::value_parsers::{self, Peers};
 
 /// Error messages truncate an invalid value to this many characters.
@@ -32,9 +33,12 @@ const MIN_SECRET: usize = 32;
 /// and a remedy.
 pub fn read(path: &Path) -> anyhow::Result<(NodeOptions, ElectionOptions)> {
     let file = path.display();
-    let bytes = read_small_file(path)
-        .with_context(|| format!("cannot read {file}: check the path after --config"))?;
-    let text = text_file::decode(&bytes).map_err(|why| anyhow!("cannot read {file}: {why}"))?;
+    let (what, advice) = (
+        format!("cannot read {file}"),
+        "check the path after --config",
+    );
+    let bytes = read_small_file(path).map_err(|why| errors::with_remedy(why, &what, advice))?;
+    let text = text_file::decode(&bytes).map_err(|why| anyhow!("{what}: {why}"))?;
     let table = DeTable::parse(&text).map_err(|error| {
         let (what, remedy) = (describe(&text, &error), remedy(&text, &error));
         anyhow!("{file} is not valid TOML: {what}{remedy}")
