@@ -65,10 +65,11 @@
 //! skip the same entries. **A node also skips a variant that only a later version of your program
 //! knows**, so a new variant must have no effect until all nodes know it; the manual shows how.
 //!
-//! If clients are untrusted, avoid two kinds of types in commands and queries, because decoding
-//! them can abort the process. A recursive type can overflow the stack. Some collections outside
-//! std preallocate memory for whatever length the input claims. Trusted callers must
-//! [limit their nesting](Command) too.
+//! If clients are untrusted, avoid three kinds of types in commands and queries, because decoding
+//! them can abort or hang the process. A recursive type can overflow the stack. Some collections
+//! outside std preallocate memory for whatever length the input claims. A collection whose elements
+//! encode to no bytes, such as `Vec<()>`, loops for as many elements as the input claims. Trusted
+//! callers must [limit their nesting](Command) too.
 //!
 //! # Changed types
 //!

@@ -133,7 +133,8 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Malformed> {
 ///
 /// The declared length of a list or map is passed to the collection unchecked. The collections of
 /// std limit their preallocation, but others may allocate whatever the input claims. Nesting is not
-/// limited either, so a recursive type can overflow the stack.
+/// limited either, so a recursive type can overflow the stack. And `LIMIT` does not bound the
+/// number of elements that encode to no bytes, so decoding a `Vec<()>` may practically never end.
 ///
 /// # Errors
 /// If the bytes are not exactly one value.

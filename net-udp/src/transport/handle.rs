@@ -32,7 +32,9 @@ use crate::socket::Datagrams;
 /// A transport serves one node, and can be started once. A clone is another handle to the same
 /// socket. Keep a clone to read the [counters](UdpTransport::counters) after the node has taken the
 /// transport. Stopping a clone has no effect unless that clone was started. The address is released
-/// when the transport stops, or when the last handle is dropped.
+/// when the transport stops, or when the last handle is dropped. A child process that another
+/// thread is spawning holds a copy of the socket until its `exec`, so retry briefly if an immediate
+/// [`bind`](UdpTransport::bind) to the same address fails.
 ///
 /// To stop its receiver thread immediately, the transport sends a datagram to itself. If that
 /// datagram is lost (because of a firewall, or because this machine no longer has the address),

@@ -90,9 +90,9 @@ impl Raft {
 
     /// Whether to ignore a vote request of a later term: "if a server receives a RequestVote
     /// request within the minimum election timeout of hearing from a current leader, it does not
-    /// update its term or grant its vote" (dissertation, 4.2.3). So a server that was removed or
-    /// disconnected does not disturb the cluster. Requests of a leadership transfer are not
-    /// ignored.
+    /// update its term or grant its vote" (dissertation, 4.2.3). Requests of a leadership transfer
+    /// are not ignored. Nor are pre-votes, so a removed or disconnected server that already has a
+    /// later term deposes the leader once.
     pub(crate) fn ignores_vote_request(&self, at: StepContext, message: &Message) -> bool {
         let Body::RequestVote { handed_over, .. } = message.body else {
             return false;
