@@ -326,7 +326,8 @@ pub trait FrozenState: Send {
     /// # Errors
     /// If writing to `output` fails, or the state cannot be read. The node stops, and reports a
     /// storage failure or a state machine failure respectively. If the cause is a [full
-    /// disk](StateMachine#batches-and-failures), it abandons the snapshot and keeps running.
+    /// disk](StateMachine#batches-and-failures), it abandons the snapshot and keeps running. It
+    /// also does so if `output` fails for a snapshot that was meant to repair lost files.
     fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()>;
 }
 

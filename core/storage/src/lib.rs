@@ -41,4 +41,5 @@ pub mod disk_parts {
     pub use super::disk::shared::DiskState;
     pub use super::disk::sizes::Sizes;
     pub use super::disk::unfinished::{UNFINISHED, unfinished_message};
+    pub use super::traits::LostFiles;
 }

@@ -158,10 +158,11 @@ fn delete_in_turn(has_snapshot: bool, checks_before_writes: bool) {
         }
         cluster.write_through_rotations(2);
         cluster.pass_second();
-        if cluster.members.iter().any(Member::warns) {
+        // Writes repair only a loss that is known. A requested snapshot works too.
+        if !checks_before_writes && cluster.members.iter().any(Member::warns) {
             cluster.write_and_snapshot();
-            assert!(!cluster.members.iter().any(Member::warns), "no all-clear");
         }
+        assert!(!cluster.members.iter().any(Member::warns), "no all-clear");
         cluster.assert_a_restart_has_all_data();
     }
 }

@@ -8,6 +8,7 @@ mod contract;
 mod damage;
 mod dense_indexes;
 mod directory_fsync;
+mod file_repair;
 mod former_members;
 mod identity;
 mod lagging_registry;

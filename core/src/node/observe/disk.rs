@@ -26,8 +26,9 @@ pub struct DiskStatus {
     pub slow_writes: u64,
     /// The number of reads that have found damaged data since the node started.
     pub failed_reads: u64,
-    /// Whether stored data is damaged, and no durable snapshot has replaced it yet. A restart may
-    /// fail while this is true.
+    /// Whether stored data is corrupt or its files are lost, and no durable snapshot has replaced
+    /// it yet. **Do not restart the node while this is true,** because its memory may hold the only
+    /// copy of the data.
     pub damaged: bool,
     /// On a leader: the members that respond, but went three seconds without acknowledging a new
     /// entry and have not caught up since.
@@ -80,6 +81,8 @@ pub(crate) enum DiskEvent {
     /// A read found corrupt data. Contains the storage's error message.
     Damaged(String),
     Replaced,
+    /// A snapshot that was meant to repair lost files has failed. Contains the error message.
+    RepairAbandoned(String),
     /// A snapshot did not fit on the disk. Contains the storage's error message.
     LacksRoom(String),
     HasRoom,
@@ -118,6 +121,11 @@ impl DiskProblems {
     pub(crate) fn replacement_begins(&mut self, error: &StorageError) {
         self.is_replacing = true;
         self.events.push(DiskEvent::Damaged(error.problem().into()));
+    }
+
+    pub(crate) fn repair_abandoned(&mut self, error: &StorageError) {
+        self.events
+            .push(DiskEvent::RepairAbandoned(error.problem().into()));
     }
 
     pub(crate) fn snapshot_abandoned(&mut self, error: &StorageError) {

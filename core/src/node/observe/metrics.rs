@@ -186,6 +186,9 @@ metrics! {
     /// Reads of the log or of a snapshot that have found damaged data.
     #[serde(skip)]
     Counter disk_failed_reads: u64 = "biglock_disk_failed_reads_total",
+    /// 1 while stored data is corrupt or lost, so that a restart may fail, otherwise 0.
+    #[serde(skip)]
+    Gauge disk_damaged: u64 = "biglock_disk_damaged",
     /// 1 if the latest attempt at a snapshot has found no room on the disk, otherwise 0.
     #[serde(skip)]
     Gauge disk_lacks_room: u64 = "biglock_disk_lacks_room",
@@ -209,6 +212,7 @@ impl Metrics {
             disk_stalled_followers: disk.stalled_followers.len() as u64,
             disk_slow_writes: disk.slow_writes,
             disk_failed_reads: disk.failed_reads,
+            disk_damaged: u64::from(disk.damaged),
             disk_lacks_room: u64::from(disk.lacks_room),
             disk_abandoned_snapshots: disk.abandoned_snapshots,
             ..self

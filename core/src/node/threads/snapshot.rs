@@ -28,18 +28,18 @@ impl NodeThreads {
     #[doc(hidden)]
     pub fn snapshot_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
         let monitor = &self.monitor;
-        let frozen = monitor.enter(outside, "take a frozen state", |section| {
+        let (frozen, is_repair) = monitor.enter(outside, "take a frozen state", |section| {
             section.wait_or_stop(WaiterKind::Snapshot, "a frozen state", |state, _| {
                 WaitState::ready_if(state.has_frozen(), None)
             })?;
-            Ok(section.take_frozen())
+            Ok((section.take_frozen(), section.is_repairing()))
         })?;
         let (Some(mut frozen), Some(store)) = (frozen, self.snapshot_store()) else {
             return Ok(());
         };
         let guard = StopOnPanic::of(self, outside);
         let head = frozen.head.clone();
-        let written = store.save(&head, &mut |output| {
+        let mut written = store.save(&head, &mut |output| {
             frozen.write_to(&mut UntilStopped {
                 output,
                 node: self,
@@ -47,6 +47,11 @@ impl NodeThreads {
                 unchecked: 0,
             })
         });
+        if is_repair {
+            // Whatever has deleted the other files may have deleted this one too. Recording a
+            // missing snapshot in the log would stop the node.
+            written = written.and_then(|length| store.open(head.last).map(|_| length));
+        }
         let written = written.map(|length| (length, stored_length(&*store, head.last, length)));
         let (written, failure) = (written.map_err(|why| frozen.explain(why)), frozen.failure());
         // Freeing a large state is slow, so do it here, where it delays no other thread.

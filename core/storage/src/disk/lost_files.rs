@@ -2,8 +2,8 @@
 //! to such a file still succeed, but a restart would not find them.
 //!
 //! A cleanup job may hit all members at once, and their memory then holds the last copy. A node
-//! that keeps running saves that copy with its next snapshot. So while `biglock.writes` is in
-//! place, a lost file alone does not stop the node.
+//! that keeps running saves that copy with a snapshot, which it takes after its next write. So
+//! while `biglock.writes` is in place, a lost file alone does not stop the node.
 //!
 //! | lost file | reaction |
 //! |---|---|
@@ -29,19 +29,20 @@ use super::error::vanished;
 use super::files::{Folder, is_missing};
 use super::shared::Shared;
 use crate::StorageError;
+use crate::traits::LostFiles;
 pub(super) use needed::{Loss, NeededFile, NeededSegment};
 pub(super) use watch::{FileWatch, IdentityFile};
-use watch::{Report, all_are_intact};
+use watch::{Finding, Report, all_are_intact};
 
 /// Checks the directory, and every file that a restart needs. An I/O error other than a missing
 /// file does not prove that data is lost, so it only withholds the all-clear.
-pub(super) fn check(shared: &Shared) -> Result<(), StorageError> {
+pub(super) fn check(shared: &Shared) -> Result<Option<LostFiles>, StorageError> {
     let folder = &*shared.folder;
     let expected = shared.enter("find the current files", |state| {
         (!state.closed).then(|| (state.watch.begin_check(), state.watch.knows_of_loss()))
     });
     let Some((files, knows_of_loss)) = expected else {
-        return Ok(());
+        return Ok(None);
     };
     let findings = Vec::from_iter(files.into_iter().map(|file| {
         if knows_of_loss {
@@ -55,23 +56,33 @@ pub(super) fn check(shared: &Shared) -> Result<(), StorageError> {
         return Err(vanished(&folder.path("")));
     }
     if !knows_of_loss && all_are_intact(&findings) {
-        return Ok(());
+        return Ok(None);
     }
-    let report = shared.enter("record lost files", |state| {
+    // `WithSnapshotFiles` outlives its directory.
+    let lacks_snapshot = |found: &Finding| matches!(found, (NeededFile::Snapshot(_), Ok(Some(_))));
+    let lacks_directory = findings.iter().any(lacks_snapshot)
+        && folder.names().is_err_and(|error| is_missing(&error));
+    let (report, lost) = shared.enter("record lost files", |state| {
         if state.closed {
-            return None;
+            return (None, None);
         }
-        state.watch.end_check(&findings)
+        let watch = &mut state.watch;
+        let report = watch.end_check(&findings);
+        let lost = LostFiles {
+            active_segments: watch.lost_active_segments,
+            lacks_directory,
+        };
+        (report, watch.has_warned().then_some(lost))
     });
     if let Some(report) = report {
         // The repair is a warning too, so that a log level that shows the loss also shows its end.
-        let text = describe(folder, &report);
+        let text = describe(folder, &report, lacks_directory);
         tracing::warn!(target: "biglock::disk", "{text}");
     }
-    Ok(())
+    Ok(lost)
 }
 
-fn describe(folder: &dyn Folder, report: &Report) -> String {
+fn describe(folder: &dyn Folder, report: &Report, lacks_directory: bool) -> String {
     let (file, others) = match *report {
         Report::Lost { file, others } => (file, others),
         Report::Repaired => {
@@ -91,18 +102,16 @@ fn describe(folder: &dyn Folder, report: &Report) -> String {
         1 => ", and one more file is lost".into(),
         _ => format!(", and {others} more files are lost"),
     };
-    // `WithSnapshotFiles` outlives its directory, but a snapshot without one would stop the node.
-    let create = match folder.names() {
-        Err(error) if is_missing(&error) => "create the directory again, ",
-        _ => "",
+    let create = if lacks_directory {
+        "create the directory again, "
+    } else {
+        ""
     };
-    // A node takes no snapshot unless it has applied an entry since the previous one.
     format!(
         "{} was {how} or emptied while the node used it{others}. Do not stop or restart this node: \
-         its memory may hold the only copy of the data. To save the data, stop whatever changes \
-         the files, make sure that the disk has free space, {create}commit any write (`biglock \
-         put` with an unused key), and then take a snapshot on this node (`biglock snapshot` or \
-         `Node::snapshot`). Repeat the write and the snapshot until the node reports the repair",
+         its memory may hold the only copy of the data. Stop whatever changes the files, make sure \
+         of free disk space, {create}and commit any write, so that the node takes a snapshot. \
+         Repeat the write until the node reports the repair",
         folder.path(&file.name()).display()
     )
 }

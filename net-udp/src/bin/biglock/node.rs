@@ -150,6 +150,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         .stop(&mut Outside::claim("main"), Stopped::Shutdown);
     watcher.join().ok().context("the watcher panicked")?;
     inspector.finish();
+    let is_damaged = node.status().disk.damaged;
     // This is the last handle, so dropping it stops and joins all threads of the node.
     drop(node);
     if let Some(trace) = trace {
@@ -164,7 +165,16 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         events.finish(&NodeEvent::Stopped { node: id.0, why });
     }
     match why {
-        None | Some(Stopped::Shutdown) => Ok(ExitCode::SUCCESS),
+        None | Some(Stopped::Shutdown) => {
+            if is_damaged {
+                print_stderr(format_args!(
+                    "{id} has stopped while files were lost or damaged, so it may not start again. \
+                     Keep its data directory, stop no other node, and see {} in the manual",
+                    status::details::LOST_FILES_HELP
+                ));
+            }
+            Ok(ExitCode::SUCCESS)
+        }
         Some(why) => bail!("{id}: {why}"),
     }
 }

@@ -1,10 +1,12 @@
 //! Missing volumes, and files that are lost while the nodes run.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use biglock_launcher::Signal;
 
 use crate::cluster::{Cluster, PATIENT, Silent};
-use crate::process::{Program, run};
+use crate::process::{Program, run, run_until, status};
 
 #[test]
 fn require_data_refuses_an_empty_start_and_creates_nothing() {
@@ -39,8 +41,62 @@ fn require_data_refuses_an_empty_start_and_creates_nothing() {
     in_memory(&config).failed_with(&["`require-data` and `memory` exclude each other"]);
 }
 
-/// Harms the latest file with this prefix on all members, follows the warning, and kills them all.
-fn assert_the_advice_saves_the_data(prefix: &str, harm: fn(&Path)) {
+fn newest_file(data: &Path, prefix: &str) -> PathBuf {
+    let entries = fs::read_dir(data).expect("a folder");
+    let names = entries.map(|entry| entry.expect("an entry").file_name());
+    let names = names.filter(|name| name.to_string_lossy().starts_with(prefix));
+    data.join(names.max().expect("a file"))
+}
+
+/// Starts a sole member, deletes its log, and waits until its status shows the loss.
+fn without_log() -> Cluster {
+    let cluster = Cluster::start(1);
+    cluster.run(&["put", "a", ""]).succeeded();
+    fs::remove_file(newest_file(&cluster.data(1), "log-")).expect("a file");
+    run_until(
+        &["status", &cluster.addresses[0]],
+        "do not restart this node",
+    );
+    cluster
+}
+
+fn last_line_of_stop(cluster: &mut Cluster) -> String {
+    let node = cluster.nodes.remove(0);
+    node.signal(Signal::TERM);
+    let ended = node.ended();
+    ended.succeeded();
+    ended.stderr.lines().last().unwrap_or_default().into()
+}
+
+#[test]
+fn the_status_shows_a_loss_until_one_write_has_repaired_it() {
+    let mut cluster = without_log();
+    let address = cluster.addresses[0].clone();
+    let json = status(&["--json", &address]).stdout;
+    let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+    assert_eq!(json["disk"]["damaged"], true);
+    let gauge = |value: u8| format!("biglock_disk_damaged{{node=\"1\"}} {value}");
+    run_until(&["status", "--metrics", &address], &gauge(1));
+
+    cluster.run(&["put", "b", ""]).succeeded();
+    cluster.nodes[0].error_line(&["complete again"]);
+    run_until(&["status", "--metrics", &address], &gauge(0));
+    assert!(!last_line_of_stop(&mut cluster).contains("lost"));
+    cluster.nodes.push(cluster.node(1, 1, &["--require-data"]));
+    cluster.expect(&["list"], "a\nb\n");
+}
+
+#[test]
+fn a_node_that_is_stopped_with_lost_files_says_so_last() {
+    let line = last_line_of_stop(&mut without_log());
+    for words in ["files were lost", "docs/recovery.md#lost-files"] {
+        assert!(line.contains(words), "{line}");
+    }
+}
+
+/// Harms the latest file with this prefix on all members, saves the data with a write and a
+/// requested snapshot, and kills them all.
+fn assert_a_snapshot_saves_the_data(prefix: &str, harm: fn(&Path)) {
     let mut cluster = Cluster::start(3);
     let write_and_snapshot = |key| {
         cluster.run(&["put", key, ""]).succeeded();
@@ -54,16 +110,11 @@ fn assert_the_advice_saves_the_data(prefix: &str, harm: fn(&Path)) {
     write_and_snapshot("a");
     cluster.run(&["put", "b", ""]).succeeded();
     for id in 1..=3 {
-        let entries = fs::read_dir(cluster.data(id)).expect("a folder");
-        let names = entries.map(|entry| entry.expect("an entry").file_name());
-        let name = names
-            .filter(|name| name.to_string_lossy().starts_with(prefix))
-            .max();
-        harm(&cluster.data(id).join(name.expect("a file")));
+        harm(&newest_file(&cluster.data(id), prefix));
     }
     cluster.run(&["put", "c", ""]).succeeded();
     for node in &cluster.nodes {
-        node.error_line(&[prefix, "Do not stop or restart", "biglock snapshot"]);
+        node.error_line(&[prefix, "Do not stop or restart", "commit any write"]);
     }
     write_and_snapshot("d");
     for node in &cluster.nodes {
@@ -77,7 +128,7 @@ fn assert_the_advice_saves_the_data(prefix: &str, harm: fn(&Path)) {
 
 #[test]
 fn the_data_survives_replaced_logs_on_all_members() {
-    assert_the_advice_saves_the_data("log-", |path| {
+    assert_a_snapshot_saves_the_data("log-", |path| {
         let copy = path.with_extension("copy");
         fs::copy(path, &copy).expect("a copy");
         fs::rename(copy, path).expect("a file");
@@ -86,15 +137,15 @@ fn the_data_survives_replaced_logs_on_all_members() {
 
 #[test]
 fn the_data_survives_emptied_logs_on_all_members() {
-    assert_the_advice_saves_the_data("log-", |path| fs::write(path, "").expect("a file"));
+    assert_a_snapshot_saves_the_data("log-", |path| fs::write(path, "").expect("a file"));
 }
 
 #[test]
 fn the_data_survives_deleted_snapshots_on_all_members() {
-    assert_the_advice_saves_the_data("snapshot-", |path| fs::remove_file(path).expect("a file"));
+    assert_a_snapshot_saves_the_data("snapshot-", |path| fs::remove_file(path).expect("a file"));
 }
 
 #[test]
 fn the_data_survives_deleted_logs_on_all_members() {
-    assert_the_advice_saves_the_data("log-", |path| fs::remove_file(path).expect("a file"));
+    assert_a_snapshot_saves_the_data("log-", |path| fs::remove_file(path).expect("a file"));
 }

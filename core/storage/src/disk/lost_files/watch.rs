@@ -26,6 +26,8 @@ pub(crate) struct FileWatch {
     pub(crate) identity: IdentityFile,
     /// The number of checks that have found a loss since the last all-clear.
     failed_checks: u64,
+    /// How many times the active segment was found lost since the storage was opened.
+    pub(super) lost_active_segments: u64,
 }
 
 /// What the thread that writes the log knows about the identity file.
@@ -174,10 +176,12 @@ impl FileWatch {
         let at = self
             .segments
             .partition_point(|known| known.first < checked.first);
+        let is_active = at + 1 == self.segments.len();
         if let Some(known) = self.segments.get_mut(at)
             && known.is_same_segment(checked)
             && self.replaceable != Some(known.first)
         {
+            self.lost_active_segments += u64::from(is_active && known.loss.is_none());
             known.loss = Some(loss);
         }
     }

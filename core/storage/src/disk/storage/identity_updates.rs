@@ -37,8 +37,8 @@ impl DiskStorage {
             };
             tracing::warn!(
                 target: "biglock::disk",
-                "can't rewrite {}: {error}. Do not stop or restart this node; {remedy}, commit any \
-                 write, and take another snapshot",
+                "can't rewrite {}: {error}. Do not stop or restart this node; {remedy}, and commit \
+                 another write",
                 path.display()
             );
         }

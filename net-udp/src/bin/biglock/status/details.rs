@@ -30,6 +30,9 @@ pub fn blocked(details: &StatusDetails) -> Option<(&'static str, String)> {
     Some(("state machine", text))
 }
 
+/// The section of the manual that explains what to do about lost files.
+pub const LOST_FILES_HELP: &str = "docs/recovery.md#lost-files";
+
 /// A line for each problem with a disk. Empty if there is none.
 pub fn disk(disk: &DiskStatus) -> String {
     let delay = time(disk.delay);
@@ -39,7 +42,9 @@ pub fn disk(disk: &DiskStatus) -> String {
         condition => vec![format!("{condition}, a write took {delay}: check it")],
     };
     if disk.damaged {
-        lines.push("has damaged data, which the next snapshot replaces: check it".into());
+        lines.push(format!(
+            "has damaged data or lost files: do not restart this node; see {LOST_FILES_HELP}"
+        ));
     } else if disk.failed_reads > 0 {
         lines.push("had damaged data, which a snapshot has replaced: check it".into());
     }
