@@ -34,8 +34,9 @@ pub(super) use needed::{Loss, NeededFile, NeededSegment};
 pub(super) use watch::{FileWatch, IdentityFile};
 use watch::{Finding, Report, all_are_intact};
 
-/// Checks the directory, and every file that a restart needs. An I/O error other than a missing
-/// file does not prove that data is lost, so it only withholds the all-clear.
+/// Checks the directory and the files that a restart needs, but only some of a long log's segments.
+/// An I/O error other than a missing file does not prove that data is lost, so it only withholds
+/// the all-clear.
 pub(super) fn check(shared: &Shared) -> Result<Option<LostFiles>, StorageError> {
     let folder = &*shared.folder;
     let expected = shared.enter("find the current files", |state| {

@@ -6,6 +6,7 @@ mod descriptor_limit;
 mod failures;
 mod fake_disk;
 mod full_disk;
+mod long_log;
 mod lost_files;
 mod numbers;
 mod old_files;

@@ -92,6 +92,8 @@ pub(crate) struct NeededSegment {
     /// The loss that a check has found. It counts even if the file comes back, because the check
     /// reads too little of the file to prove it complete.
     pub(super) loss: Option<Loss>,
+    /// Whether the file was intact when it was last looked at, and no check has found a loss since.
+    pub(super) was_found: bool,
 }
 
 impl NeededSegment {

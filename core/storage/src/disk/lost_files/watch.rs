@@ -13,12 +13,18 @@ use crate::disk::log::index::Index;
 /// A warning is repeated after this many checks. A node checks once a second.
 const CHECKS_PER_WARNING: u64 = 60;
 
+/// How many segments a check looks at besides the active one. The node times a check like a single
+/// disk operation, and a long log has hundreds of segments, so the checks take them in turn.
+const OLDER_SEGMENTS_PER_CHECK: usize = 16;
+
 /// The files that the check expects, and the losses that it has found.
 #[derive(Debug, Default)]
 pub(crate) struct FileWatch {
     /// In ascending order, so the active segment is last. Empty for `WithSnapshotFiles`, which
     /// keeps only snapshots in its directory.
     segments: VecDeque<NeededSegment>,
+    /// The next check begins with the oldest segment whose name is not below this number.
+    next_to_check: u64,
     /// The active segment, during its first write. If that write starts a new segment, the storage
     /// itself replaces the file, because both segments have the same name.
     replaceable: Option<u64>,
@@ -128,15 +134,25 @@ impl FileWatch {
 
     /// Returns the files to look at.
     pub(super) fn begin_check(&mut self) -> Vec<NeededFile> {
-        let mut files = Vec::from_iter(self.segments.iter().copied().map(NeededFile::Segment));
-        files.extend(self.snapshot.map(NeededFile::Snapshot));
-        files.extend(self.identity.needed());
-        let mut newest_first = self.segments.iter_mut().rev();
-        if let Some(active) = newest_first.next() {
+        let mut files = Vec::new();
+        let older = self.segments.len().saturating_sub(1);
+        let start = self.position_of(self.next_to_check).min(older);
+        for at in (start..older)
+            .chain(0..start)
+            .take(OLDER_SEGMENTS_PER_CHECK)
+        {
+            let segment = &mut self.segments[at];
+            files.push(NeededFile::Segment(*segment));
+            // Read each segment only once after its last write. From then on, its length suffices.
+            segment.last_record = None;
+            self.next_to_check = segment.first + 1;
+        }
+        if let Some(active) = self.segments.back_mut() {
+            files.push(NeededFile::Segment(*active));
             active.checked_record = active.last_record;
         }
-        // A long log has hundreds of segments, so read each only once after its last write.
-        newest_first.for_each(|older| older.last_record = None);
+        files.extend(self.snapshot.map(NeededFile::Snapshot));
+        files.extend(self.identity.needed());
         files
     }
 
@@ -145,18 +161,21 @@ impl FileWatch {
     /// A loss counts only if the file is still needed. Since the check began, the storage may have
     /// moved on to a new segment or snapshot, and deleted the old one. The check has not seen the
     /// new file, though, so the all-clear waits for a check that finds every file it looks for.
+    /// It also waits until every older segment has been found since the last loss.
     pub(super) fn end_check(&mut self, findings: &[Finding]) -> Option<Report> {
         let (mut lost_snapshot, mut lacks_identity) = (None, self.identity.is_lost());
+        let mut newest_checked = 0;
         for (file, found) in findings {
-            let Ok(Some(loss)) = found else {
-                continue;
-            };
-            match file {
-                NeededFile::Segment(checked) => self.mark_lost(checked, *loss),
-                NeededFile::Snapshot(last) => {
+            match (file, found) {
+                (NeededFile::Segment(checked), _) => {
+                    newest_checked = newest_checked.max(checked.first);
+                    self.record_segment(checked, found);
+                }
+                (NeededFile::Snapshot(last), Ok(Some(_))) => {
                     lost_snapshot = self.snapshot.filter(|now| now == last)
                 }
-                NeededFile::Identity(_) => lacks_identity = true,
+                (NeededFile::Identity(_), Ok(Some(_))) => lacks_identity = true,
+                _ => {}
             }
         }
         let lost_segments = self.segments.iter().filter(|known| known.loss.is_some());
@@ -164,25 +183,37 @@ impl FileWatch {
             .chain(lost_snapshot.map(NeededFile::Snapshot))
             .chain(self.identity.needed().filter(|_| lacks_identity));
         let Some(file) = lost.next() else {
-            let is_repaired = all_are_intact(findings) && mem::take(&mut self.failed_checks) > 0;
+            let mut older = self.segments.range(..self.position_of(newest_checked));
+            let is_complete = all_are_intact(findings) && older.all(|known| known.was_found);
+            let is_repaired = is_complete && mem::take(&mut self.failed_checks) > 0;
             return is_repaired.then_some(Report::Repaired);
         };
         let others = lost.count();
         self.failed_checks += 1;
+        for known in &mut self.segments {
+            known.was_found = false;
+        }
         (self.failed_checks % CHECKS_PER_WARNING == 1).then_some(Report::Lost { file, others })
     }
 
-    fn mark_lost(&mut self, checked: &NeededSegment, loss: Loss) {
-        let at = self
-            .segments
-            .partition_point(|known| known.first < checked.first);
+    /// The position in `segments` of the oldest segment whose name is not below `first`.
+    fn position_of(&self, first: u64) -> usize {
+        self.segments.partition_point(|known| known.first < first)
+    }
+
+    fn record_segment(&mut self, checked: &NeededSegment, found: &io::Result<Option<Loss>>) {
+        let at = self.position_of(checked.first);
         let is_active = at + 1 == self.segments.len();
-        if let Some(known) = self.segments.get_mut(at)
-            && known.is_same_segment(checked)
+        let known = self.segments.get_mut(at);
+        let Some(known) = known.filter(|known| known.is_same_segment(checked)) else {
+            return;
+        };
+        known.was_found = matches!(found, Ok(None));
+        if let Ok(Some(loss)) = found
             && self.replaceable != Some(known.first)
         {
             self.lost_active_segments += u64::from(is_active && known.loss.is_none());
-            known.loss = Some(loss);
+            known.loss = Some(*loss);
         }
     }
 }
