@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Cursor, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use biglock::disk_parts::LostFiles;
 use biglock::raft::{PartialSnapshot, SnapshotHead};
 use biglock::{Position, SnapshotData, SnapshotStore, StorageError};
 use bytes::Bytes;
@@ -18,6 +19,8 @@ struct Files {
     partial: Option<(PartialSnapshot, Vec<u8>)>,
     /// The snapshots up to this index cannot be read.
     damaged: u64,
+    /// What the check of the files reports.
+    lost: Option<LostFiles>,
     /// The size in bytes of the largest snapshot that fits on the disk. `None` means no limit.
     room: Option<usize>,
     /// Decides what happens when a snapshot is added at the same log position as an existing one:
@@ -59,6 +62,12 @@ impl SnapshotFiles {
     /// fail.
     pub fn damage_up_to(&self, index: u64) {
         self.files().damaged = index;
+    }
+
+    /// From now on, the check of the files reports a loss that a snapshot would repair.
+    #[doc(hidden)]
+    pub fn report_loss(&self) {
+        self.files().lost = Some(LostFiles::default());
     }
 
     /// Limits the size of new snapshots to `room` bytes. A larger snapshot fails with a disk-full
@@ -173,6 +182,10 @@ impl SnapshotStore for SnapshotFiles {
         } else {
             Ok(())
         }
+    }
+
+    fn find_lost_files(&self) -> Result<Option<LostFiles>, StorageError> {
+        self.check_files().map(|()| self.files().lost)
     }
 
     fn partial(&self) -> Option<PartialSnapshot> {

@@ -1,5 +1,7 @@
 //! Models of partly failed disks: corrupt snapshots, lost files, and writes that hang.
 
+mod repair;
+
 use biglock::node::{OpenSnapshots, Responder};
 use biglock::raft::{Body, Change};
 use biglock::{DiskCondition, Message, NodeId, Outside, Stopped, Time};
@@ -30,6 +32,22 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["pieces of a snapshot", "hands over", "stopped"],
         body: lost_files,
+        ..DEGRADED
+    },
+    Model {
+        name: "degraded-repair",
+        property: "a node with lost files takes a snapshot as soon as a later entry is applied and durable, and no sooner",
+        threads: 3,
+        goals: &["committed entries", "applied before it is durable"],
+        body: repair::after_a_write,
+        ..DEGRADED
+    },
+    Model {
+        name: "degraded-repair-fails",
+        property: "a failed repair does not stop its node, and a write during the pause causes another when the pause ends",
+        threads: 3,
+        goals: &["committed entries", "a frozen state"],
+        body: repair::after_a_failure,
         ..DEGRADED
     },
     Model {
