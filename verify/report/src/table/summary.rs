@@ -337,6 +337,19 @@ mod tests {
     }
 
     #[test]
+    fn a_model_with_a_preemption_bound_is_counted_apart() {
+        let mut rows = [row("a", "threads"), row("b", "threads")];
+        let limit = "the search tries at most two preemptions";
+        rows[1].bounds.insert(limit.into(), 1);
+        let expected = [
+            "1 of 1 model holds in every interleaving: 50,000 executions, no bound.",
+            "1 of 1 model holds within the stated bounds: 50,000 executions.",
+            WITHIN_THE_BOUND,
+        ];
+        assert_eq!(verdict(&rows, false), expected);
+    }
+
+    #[test]
     fn only_a_limit_outside_the_design_makes_a_search_partial() {
         let limits = [
             "the search stops when each racing thread has ended or sleeps",

@@ -69,12 +69,14 @@ pub(super) enum Operation {
 
 use Operation::*;
 
-// These are two operations in a row. They race only with the operations that can notice.
+// The next three are two steps in a row. They race only with the operations that can notice.
+
 /// A file that a reader has found can vanish before it is read.
 pub(super) const COMPACT_AND_FREE: Operation = Write(&[Compact(0), Step::Jobs]);
 
 /// The second write starts a segment, while the jobs of the first one may still run.
 pub(super) const COMPACT_AND_APPEND: Operation = Write(&[Compact(0), Append(3, 250)]);
+
 /// The write makes a job pause, and closing must end that pause.
 const APPEND_AND_STOP: Operation = Write(&[Append(1, 20), Stop]);
 
