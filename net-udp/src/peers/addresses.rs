@@ -128,6 +128,11 @@ impl Addresses {
             }
         });
         match other.filter(|other| *other != id) {
+            // Only one member moves at a time, so a swap needs a detour.
+            Some(other) if self.members.contains(id) => Err(format!(
+                "{other} has the address {address}: correct it, or to swap addresses, first move \
+                 {other} to an unused address"
+            )),
             Some(other) => Err(format!("{other} has the address {address}: correct it")),
             None => Ok(()),
         }
@@ -406,6 +411,25 @@ mod tests {
         ] {
             let error = check(id, address).unwrap_err();
             assert!(error.contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_refused_swap_names_a_detour_that_is_accepted() {
+        let (two, three) = (NodeId(2), NodeId(3));
+        let peers = BTreeMap::from([(two, at(2)), (three, at(3))]);
+        let mut addresses = Addresses::new(NodeId(1), peers, BTreeMap::new());
+        let mut members = founders(0);
+        addresses.set_members(&members);
+        let refusal = |id| addresses.check(id, "127.0.0.1:2", at(1)).unwrap_err();
+        assert!(refusal(three).ends_with("first move node 2 to an unused address"));
+        // A node that is being added has no address to swap.
+        assert!(refusal(NodeId(4)).ends_with("correct it"));
+        for (id, port) in [(two, 9), (three, 2), (two, 3)] {
+            let address = at(port).to_string();
+            assert_eq!(addresses.check(id, &address, at(1)), Ok(()));
+            members = members.with_address(id, &address).unwrap();
+            addresses.set_members(&members);
         }
     }
 

@@ -55,7 +55,11 @@ fn a_founder_moves_to_another_address() {
     put("5", &[two, at(3)]);
     let known = servers(&[two]);
     let wrong = run(&["members", "move", &format!("1={new}"), &known]);
-    wrong.failed_with(&["cannot move node 1", "node 3 has the address"]);
+    wrong.failed_with(&[
+        "cannot move node 1",
+        "node 3 has the address",
+        "first move node 3 to an unused address",
+    ]);
     let unknown = run(&["members", "move", "9=127.0.0.1:9", &known]);
     unknown.failed_with(&["cannot move node 9", "it is not a member"]);
 }
