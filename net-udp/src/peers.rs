@@ -2,13 +2,14 @@
 //!
 //! Nodes, clients and the binary share three modules: `address` parses addresses, `resolver` looks
 //! up host names, and `route` chooses among a node's IP addresses. Only nodes use the others:
-//! `addresses` is the table of peers, `contact` tracks unresponsive peers, and `missing` and
-//! `symptom` decide when to warn about a misconfiguration.
+//! `addresses` is the table of peers, `contact` tracks unresponsive peers, and `missing`, `moved`
+//! and `symptom` decide when to warn about a misconfiguration.
 
 mod address;
 mod addresses;
 mod contact;
 mod missing;
+mod moved;
 mod resolver;
 mod route;
 mod symptom;
@@ -18,6 +19,7 @@ pub use address::{InvalidAddress, NodeAddress};
 pub(crate) use addresses::Addresses;
 pub(crate) use contact::{Contacts, Sending};
 pub(crate) use missing::MissingAddresses;
+pub(crate) use moved::{MovedMembers, PossibleMove};
 pub use resolver::HostLookups;
 pub(crate) use resolver::Resolver;
 pub(crate) use route::{Hosts, Route, usable};

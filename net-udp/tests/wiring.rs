@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use biglock::kv::{Command, KvStore};
-use biglock::raft::{Body, ChangeRefused};
+use biglock::raft::{Body, ChangeRefused, Members, Position};
 use biglock::typed::{self, Typed};
 use biglock::{
     Applied, Bytes, Change, ChangeError, Clock, Config, DiskStorage, LocalNetwork, MemoryStorage,
@@ -278,6 +278,42 @@ fn stray_datagrams_are_named_if_their_cause_lasts() {
             send_strays("localhost", (cluster, &stray), &times);
             warnings.expect(lasts.then_some(text).as_slice(), || ());
         }
+    }
+}
+
+/// `net-udp/src/peers/moved.rs` has the table of cases. This checks that the transport gets the
+/// election timeout from a real node.
+#[test]
+fn a_member_that_sends_from_another_address_and_never_answers_is_named() {
+    let (warnings, outside) = (Warnings::begin(), &mut Outside::claim("test"));
+    let pre_vote = |from, to| {
+        let (attempt, last) = (1, Position::default());
+        let body = Body::PreVote { attempt, last };
+        Message {
+            body,
+            ..message(from, to)
+        }
+    };
+    for (end, lasts) in [(11_100, false), (11_400, true)] {
+        let [old, new, socket] = [(); 3].map(|()| common::socket());
+        let [old_at, new_at, address] = [&old, &new, &socket].map(|it| it.local_addr().unwrap());
+        let config = UdpConfig::new(NodeId(1), 1, address);
+        let socket = Arc::new(Plain(socket));
+        let transport = UdpTransport::over(config, socket.clone(), socket, Clock::manual());
+        let transport = with_peer(transport.unwrap(), 2, old_at);
+        let node = one_of_three(transport.clone());
+        // The node may report its members only after the first message, which would add a step.
+        transport.members_changed(outside, &Members::voting([1, 2, 3].map(NodeId)));
+        let buffer = &mut [0; codec::STATUS_DATAGRAM];
+        let datagram = codec::encode_message(buffer, 1, &pre_vote(2, 1)).unwrap();
+        for time in (0..=end).step_by(300) {
+            transport.monitor().tick(outside, Time::from_millis(time));
+            transport.send(outside, &[pre_vote(1, 2)]);
+            new.send_to(datagram, address).unwrap();
+            query_status(address, 1, TIMEOUT).unwrap();
+        }
+        let text = format!("at {old_at}, but messages with its ID keep arriving from {new_at}");
+        warnings.expect(lasts.then_some(&*text).as_slice(), || drop(node));
     }
 }
 

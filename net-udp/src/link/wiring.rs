@@ -16,7 +16,7 @@ use biglock::{Inbox, NodeId, Outside, Status, Time};
 use super::Link;
 use crate::Keys;
 use crate::codec::{self, NO_NODE};
-use crate::peers::{Addresses, Symptom, TIMEOUTS_UNTIL_WARNING, canonical, usable};
+use crate::peers::{Addresses, PossibleMove, Symptom, TIMEOUTS_UNTIL_WARNING, canonical, usable};
 
 const LOG: &str = "biglock::wiring";
 
@@ -63,6 +63,23 @@ impl Link {
             node = self.id.0,
             "{member} is a member, but this node has no address for it, and has received no \
              message from it: add it to the peers (`UdpConfig::peers`, `with_peers` or `--peers`)"
+        );
+    }
+
+    /// The advice is conditional, because other faults look like a move; see `peers/moved.rs`.
+    #[cold]
+    pub(crate) fn warn_of_possible_move(&self, _: &Outside, moved: PossibleMove) {
+        let (member, address, source) = (moved.member, moved.address, moved.source);
+        let remedy = match moved.name {
+            Some(name) => format!("make {name} resolve to its new address, or announce a new name"),
+            None => "announce its new address (which a NAT may hide)".into(),
+        };
+        tracing::warn!(
+            target: LOG,
+            node = self.id.0,
+            "{member} does not answer at {address}, but messages with its ID keep arriving from \
+             {source}: if it has moved, {remedy} with `biglock members move` or `move_member`; \
+             otherwise look for a firewall, an overloaded node or another process with that ID"
         );
     }
 }

@@ -218,7 +218,8 @@ impl Addresses {
         self.sources.push_back((id, from));
     }
 
-    fn addresses(&self, id: NodeId) -> slice::Iter<'_, NodeAddress> {
+    /// A peer's addresses, in order of precedence.
+    pub(super) fn addresses(&self, id: NodeId) -> slice::Iter<'_, NodeAddress> {
         self.merged.get(&id).map_or(&[][..], Vec::as_slice).iter()
     }
 

@@ -160,7 +160,7 @@ impl UdpTransport {
         let (is_first, peers) = self.link.enter(outside, "start the transport", |state| {
             let is_first = state.started_by.is_none();
             state.started_by.get_or_insert_with(|| self.handle.clone());
-            state.missing.election_timeout = inbox.election_timeout();
+            state.election_timeout = inbox.election_timeout();
             self.link.patience.adapt_to(&state.addresses);
             (is_first, state.addresses.configured_ips())
         });

@@ -1,6 +1,6 @@
 //! Validates the Raft messages that the receiver thread has read, and delivers them to the node.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use biglock::raft::Body;
 use biglock::{Message, NodeId, Outside};
@@ -21,7 +21,7 @@ impl Receiver {
     ) -> Result<(), Invalid> {
         let first = self.first_message((source.0, to), &mut messages)?;
         // It is safe to ignore `Stopping` here, because the next receive checks for a stop again.
-        let _ = self.record_source(outside, source, None);
+        let _ = self.record_source(outside, (&first, source.1), None);
         self.deliver(outside, first, messages)
     }
 
@@ -45,13 +45,14 @@ impl Receiver {
     }
 
     /// Records the source address of a valid message, and the local IP (`own`) at which it arrived.
+    /// Pass only the first message of a datagram or transfer, because all have the same source.
     pub(super) fn record_source(
         &self,
         outside: &mut Outside,
-        (sender, from): Source,
+        (message, from): (&Message, SocketAddr),
         own: Option<IpAddr>,
     ) -> Result<(), Stopping> {
-        self.link.enter(outside, "record a source", |state| {
+        let moved = self.link.enter(outside, "record a source", |state| {
             if state.stopping {
                 return Err(Stopping);
             }
@@ -59,9 +60,12 @@ impl Receiver {
                 state.reply_addresses.record(from, own);
             }
             let now = state.now();
-            state.received_from(now, sender, from);
-            Ok(())
-        })
+            Ok(state.received_from(now, message, from))
+        })?;
+        if let Some(moved) = moved {
+            self.link.warn_of_possible_move(outside, moved);
+        }
+        Ok(())
     }
 
     /// Passes messages to the node in order, stopping at the first invalid one. Messages with log

@@ -1,6 +1,7 @@
 //! The turns of a receiver on a socket whose datagrams the test provides.
 
 mod mixed_sizes;
+mod moved_members;
 mod overload;
 mod reply_addresses;
 
