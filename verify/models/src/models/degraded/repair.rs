@@ -89,8 +89,10 @@ pub(super) fn after_a_failure(world: &World) {
     files.damage_up_to(3);
 
     node.receive(outside, entry(world, 4, "c"));
-    world.thread_with(&node, "snapshot", |_, node, outside| {
+    world.thread_with(&node, "snapshot", |world, node, outside| {
         node.snapshot_turn(outside).expect("it runs");
+        let recorded = world.disk(1).snapshot;
+        assert!(recorded.is_none(), "the log records a missing snapshot");
         node.monitor().tick(outside, PAUSE_END);
         let second = node.snapshot_turn(outside);
         second.expect("a failed repair does not stop the node");
