@@ -10,6 +10,7 @@ use biglock::{
     Applied, Bookmark, BoxError, Bytes, RestoreError, StateMachine, Stopped, WithSnapshotFiles,
 };
 use biglock_doubles::cluster::append;
+use biglock_doubles::disk::Folder;
 use biglock_doubles::gate::gate;
 use biglock_doubles::{HookedStorage, SharedStorage};
 
@@ -172,11 +173,22 @@ fn an_entry_counts_if_it_replaces_a_longer_tail() {
 #[test]
 fn a_failed_repair_is_abandoned_and_needs_another_write() {
     for prefix in FILES {
-        for fate in [Fate::ReadOnly, Fate::FailedFsync, Fate::Deleted] {
+        for fate in [
+            Fate::ReadOnly,
+            Fate::FailedFsync,
+            Fate::Deleted,
+            Fate::Emptied,
+        ] {
             println!("{fate:?}");
             let (mut follower, directory) = after_loss(prefix, State::default());
+            let snapshots = || {
+                let names = directory.disk.names().unwrap().into_iter();
+                Vec::from_iter(names.filter(|name| name.starts_with("snapshot-")))
+            };
+            let before = snapshots();
             directory.snapshots().fate = Some(fate);
             follower.write();
+            assert_eq!(snapshots(), before, "the attempt has left a file behind");
             directory.snapshots().fate = None;
             follower.pass_seconds(3 * PAUSE);
             assert!(follower.shows_loss() && attempts(&directory) == 1);

@@ -51,6 +51,10 @@ impl NodeThreads {
             // Whatever has deleted the other files may have deleted this one too. Recording a
             // missing snapshot in the log would stop the node.
             written = written.and_then(|length| store.open(head.last).map(|_| length));
+            // The node survives this failure, so no restart will delete what it has left behind.
+            if written.is_err() {
+                store.discard_unrecorded(head.last);
+            }
         }
         let written = written.map(|length| (length, stored_length(&*store, head.last, length)));
         let (written, failure) = (written.map_err(|why| frozen.explain(why)), frozen.failure());

@@ -104,7 +104,7 @@ fn describe(folder: &dyn Folder, report: &Report, lacks_directory: bool) -> Stri
         _ => format!(", and {others} more files are lost"),
     };
     let create = if lacks_directory {
-        "create the directory again, "
+        "bring the directory back or else create it again, "
     } else {
         ""
     };

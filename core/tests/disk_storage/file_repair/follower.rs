@@ -22,6 +22,8 @@ pub enum Fate {
     FailedFsync,
     /// A job deletes it as soon as it has its final name.
     Deleted,
+    /// A job empties it at that moment.
+    Emptied,
 }
 
 #[derive(Debug, Default)]
@@ -89,6 +91,7 @@ impl Folder for Directory {
         let mut snapshots = self.snapshots();
         match snapshots.fate.filter(|_| to.starts_with("snapshot-")) {
             Some(Fate::Deleted) => self.disk.remove(to)?,
+            Some(Fate::Emptied) => self.disk.open(to)?.shorten(0)?,
             Some(Fate::FailedFsync) => snapshots.fails_next_fsync = true,
             _ => {}
         }

@@ -26,27 +26,23 @@ pub struct Snapshot {
 
 /// Runs `biglock snapshot`.
 pub fn snapshot(args: &Snapshot) -> anyhow::Result<ExitCode> {
+    let mut client = args.cluster.connect()?;
     let cluster = &args.cluster;
-    let mut config = cluster.config()?;
     let number = |Server { id, addr }| match id {
         Some(id) => Ok(id.0),
-        None => {
-            let (at, status) = (cluster.status(&addr, cluster.timeout()))
-                .with_context(|| format!("cannot take a snapshot of the node at {addr}"))?;
-            config.servers.insert(status.id, at);
-            Ok(status.id.0)
-        }
+        None => (cluster.status(&addr, cluster.timeout()))
+            .map(|(_, status)| status.id.0)
+            .with_context(|| format!("cannot take a snapshot of the node at {addr}")),
     };
     let nodes: Vec<anyhow::Result<u64>> = match args.id {
         Some(id) => vec![Ok(id)],
         None => cluster.servers().into_iter().map(number).collect(),
     };
-    let mut client = Client::connect(config)?;
     // Continue after a failure, so that the other nodes take their snapshots even if one is down.
     let mut failed = None;
     for node in nodes {
         let taken = node.and_then(|id| {
-            let last = take(cluster, &mut client, id).map(|last| (id, last));
+            let last = take(cluster, client.client(), id).map(|last| (id, last));
             last.with_context(|| format!("cannot take a snapshot of node {id}"))
         });
         let (id, last) = match taken {

@@ -3,6 +3,8 @@
 //! An operation works on the log as it was when the race began. All entries but the last count as
 //! committed, so only the last one is overwritten, and only the others are read or put into a
 //! snapshot. An operation does nothing in a state in which the traits would forbid it.
+//!
+//! `discard_unrecorded` is left out. It only unlinks a file that no other thread may use.
 
 use std::io::ErrorKind;
 
