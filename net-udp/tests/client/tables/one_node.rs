@@ -150,3 +150,37 @@ fn a_silent_address_does_not_hide_why_a_node_cannot_be_found() {
     let error = client.snapshot(2).unwrap_err();
     assert!(matches!(error, ClientError::UnknownServer(_)), "{error}");
 }
+
+#[test]
+fn a_faster_cluster_at_a_later_address_does_not_take_the_snapshot() {
+    const STALE: u64 = 12;
+    for (first, has_id) in [(1, false), (1, true), (3, false), (3, true)] {
+        let mut nodes = Node::cluster(&[1, 2, 3], 5, 1);
+        nodes.get_mut(&first).unwrap().stalls_until = Time::from_millis(5);
+        nodes.insert(STALE, Node::new((2, STALE), 6, (2, STALE)));
+        let mut config = listing(&[first][..usize::from(has_id)], ms(10_000));
+        let without_ids = &[first, STALE][usize::from(has_id)..];
+        config.addresses = Vec::from_iter(without_ids.iter().map(|host| address(*host).into()));
+        let (network, mut client) = Network::with_client(nodes, config);
+        client.snapshot(2).unwrap();
+        let was_asked = |host| network.site().nodes[&host].first_admitted.is_some();
+        assert!(was_asked(2) && !was_asked(STALE), "{first}, {has_id}");
+    }
+}
+
+#[test]
+fn a_listed_node_that_is_not_a_member_is_reported_as_such() {
+    for (hosts, listing_ms) in [([1, 4], 0), ([2, 4], 0), ([4, 2], 20), ([2, 4], 500)] {
+        let mut nodes = Node::cluster(&[1, 2, 3, 4], 5, 1);
+        for node in nodes.values_mut() {
+            node.members.pop();
+            // The slow list arrives while node 4 is taking its snapshot.
+            (node.listing, node.work) = (ms(listing_ms), ms(5000));
+        }
+        let mut config = listing(&[], ms(10_000));
+        config.addresses = hosts.map(|host| address(host).into()).into();
+        let (_, mut client) = Network::with_client(nodes, config);
+        let error = client.snapshot(4).unwrap_err();
+        assert!(matches!(error, ClientError::NotAMember { .. }), "{error}");
+    }
+}

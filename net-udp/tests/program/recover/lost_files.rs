@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use biglock_launcher::Signal;
 
 use crate::cluster::{Cluster, PATIENT, Silent};
-use crate::process::{Program, run, run_until, status};
+use crate::process::{Program, run, status, until};
 
 #[test]
 fn require_data_refuses_an_empty_start_and_creates_nothing() {
@@ -48,15 +48,16 @@ fn newest_file(data: &Path, prefix: &str) -> PathBuf {
     data.join(names.max().expect("a file"))
 }
 
+fn await_status(args: &[&str], words: &str) {
+    until(|| status(args).stdout.contains(words));
+}
+
 /// Starts a sole member, deletes its log, and waits until its status shows the loss.
 fn without_log() -> Cluster {
     let cluster = Cluster::start(1);
     cluster.run(&["put", "a", ""]).succeeded();
     fs::remove_file(newest_file(&cluster.data(1), "log-")).expect("a file");
-    run_until(
-        &["status", &cluster.addresses[0]],
-        "do not restart this node",
-    );
+    await_status(&[&cluster.addresses[0]], "do not restart this node");
     cluster
 }
 
@@ -76,11 +77,11 @@ fn the_status_shows_a_loss_until_one_write_has_repaired_it() {
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     assert_eq!(json["disk"]["damaged"], true);
     let gauge = |value: u8| format!("biglock_disk_damaged{{node=\"1\"}} {value}");
-    run_until(&["status", "--metrics", &address], &gauge(1));
+    await_status(&["--metrics", &address], &gauge(1));
 
     cluster.run(&["put", "b", ""]).succeeded();
     cluster.nodes[0].error_line(&["complete again"]);
-    run_until(&["status", "--metrics", &address], &gauge(0));
+    await_status(&["--metrics", &address], &gauge(0));
     assert!(!last_line_of_stop(&mut cluster).contains("lost"));
     cluster.nodes.push(cluster.node(1, 1, &["--require-data"]));
     cluster.expect(&["list"], "a\nb\n");

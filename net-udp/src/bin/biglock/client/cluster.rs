@@ -80,10 +80,6 @@ impl Cluster {
     }
 
     pub fn connect(&self) -> anyhow::Result<KvClient> {
-        Ok(KvClient::connect(self.config()?)?)
-    }
-
-    pub fn config(&self) -> anyhow::Result<ClientConfig> {
         let servers = self.servers();
         ensure!(
             !servers.is_empty(),
@@ -105,7 +101,7 @@ impl Cluster {
         config.keys = self.keys()?;
         // Allow the largest possible command, regardless of `--max-datagram`.
         config.max_command_bytes = Some(16 << 20);
-        Ok(config)
+        Ok(KvClient::connect(config)?)
     }
 
     /// The entries of all `--servers` flags, in the order given.
@@ -158,12 +154,15 @@ impl Cluster {
             _ => None,
         });
         let Some(without) = without else { return };
-        // Any address may lead to that node, so try the most likely ones first. The note takes its
-        // node ID from the status reply, because an earlier address may lead to a different node.
+        // If no address is listed with that node's ID, any may lead to it, and they share the time.
+        // The note takes its node ID from the status reply, which may come from a different node.
         let mut servers = self.servers();
-        servers.sort_by_key(|server| (server.id != Some(without), server.id.is_some()));
+        if servers.iter().any(|server| server.id == Some(without)) {
+            servers.retain(|server| server.id == Some(without));
+        }
+        let wait = self.short_timeout() / servers.len().max(1) as u32;
         for server in servers {
-            let Ok((_, status)) = self.status(&server.addr, self.short_timeout()) else {
+            let Ok((_, status)) = self.status(&server.addr, wait) else {
                 continue;
             };
             if let Some(why @ NoLeader::Mismatched(_)) = status.no_leader {
