@@ -1,7 +1,7 @@
 //! The calls that race, and their results in words.
 //!
 //! All calls use their async form, which shares its critical sections with the blocking form.
-//! `shutdown` and backups have no such form, so only the `pairs-*` models race them.
+//! `shutdown` and backups have no such form, so they are left to other models, such as `pairs-*`.
 
 use std::future::ready;
 use std::pin::Pin;

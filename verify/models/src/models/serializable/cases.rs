@@ -154,6 +154,8 @@ fn plan(origin: &Origin) -> Vec<Case> {
     cases
 }
 
+/// The cases that start in `origin` itself. The last argument of `Case::new` says whether the
+/// inputs must appear atomic even if they are interrupted during their I/O.
 fn in_state(origin: &Origin, singles: &[Trial]) -> Vec<Case> {
     let mut cases = Vec::new();
     for (position, a) in singles.iter().enumerate() {
@@ -174,6 +176,9 @@ fn in_state(origin: &Origin, singles: &[Trial]) -> Vec<Case> {
         .filter(|it| it.is_split() || it.is_turn_with_io() || it.has_waited())
     {
         for sequence in &*sequences {
+            // These are the first three rows of the module's table. A split input races with every
+            // sequence. A turn with I/O must appear atomic, so it races with those that have no
+            // timeout. A membership change with a wait races with those that have one.
             let is_atomic = single.is_turn_with_io() && !sequence.has_timeout();
             if single.is_split() || is_atomic || single.has_waited() && sequence.has_timeout() {
                 cases.push(Case::new(origin, &single.input, sequence, is_atomic));
@@ -183,6 +188,8 @@ fn in_state(origin: &Origin, singles: &[Trial]) -> Vec<Case> {
     cases
 }
 
+/// The cases for splits that occur only one input after `origin`. They test only the split, so an
+/// interruption during I/O is not compared.
 fn in_neighbours(origin: &Origin, singles: &[Trial]) -> Vec<Case> {
     let (mut cases, mut raced) = (Vec::new(), Vec::new());
     for step in singles.iter().filter(|trial| trial.changes_state) {

@@ -29,7 +29,8 @@ pub(super) fn compare(
 ) -> bool {
     let (goal, ahead) = match interruption {
         Interruption::AtIo if !case.is_atomic => return false,
-        // What a full disk refuses depends on which changes share a batch with a snapshot.
+        // A full disk rejects a whole batch if it contains a snapshot's data. The timing of the I/O
+        // decides which other changes are in that batch, so no serial order has to match.
         Interruption::AtIo if subject.fakes.record().has_refused => return false,
         Interruption::AtIo => (AT_IO, None),
         Interruption::WithinStep => (WITHIN_STEP, subject.schedule.ahead()),

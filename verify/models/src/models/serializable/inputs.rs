@@ -23,7 +23,7 @@ pub(super) enum Input {
     // Single inputs. Another thread can interrupt them wherever they release the lock.
     Deliver(Box<Message>),
     Call(ApiCall),
-    /// A membership change whose wait has ended takes its next step.
+    /// A membership change continues after its wait has ended.
     Resume,
     /// One iteration of the background thread with this name.
     Turn(&'static str),
@@ -32,8 +32,9 @@ pub(super) enum Input {
     /// The transport reports that the node's latest probe found no process.
     CrashReport,
 
-    /// Several inputs, as one uninterrupted step. This shows what a thread does if much has changed
-    /// since it released the lock, for example if the node has lost and regained its leadership.
+    /// Several inputs that run without interruption. This shows what a thread does if much has
+    /// changed since it released the lock, for example if the node has lost and regained its
+    /// leadership.
     Sequence(Vec<Input>),
 
     // The rest occur only in sequences and starting states.

@@ -15,7 +15,8 @@ use super::subject::{Look, Subject};
 use crate::harness::{Model, Topic};
 use crate::world::{World, at};
 
-/// A message other than the normal reply to a request of node 1. [`Mail::name`] describes each.
+/// A kind of message that a peer can send to node 1. [`Mail::name`] describes each. The peers'
+/// normal replies to node 1's requests are not listed here, because `peers` generates them.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mail {
     PreVote,
@@ -365,7 +366,8 @@ impl Builder<'_> {
         }
     }
 
-    /// A new heartbeat round. With leases, its high bits hold the promise that the leader asks for.
+    /// The heartbeat round for the next message from a leader. Its low 40 bits are a counter. With
+    /// leases, the high bits say for how many microseconds the follower must withhold its vote.
     fn round(&self) -> HeartbeatRound {
         let settings = self.node.raft.settings();
         let micros = settings.election_timeout_min.as_micros() as u64;

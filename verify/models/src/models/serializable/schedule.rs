@@ -3,6 +3,9 @@
 //! A thread must release the lock to use the storage or the state machine. Such I/O divides an
 //! input into *steps*. For example, a vote has two steps: the node decides and writes, and then it
 //! takes the lock again and replies. A step with more than one critical section is *split*.
+//!
+//! The type `lock::Step` is unrelated. It is a single event on the lock, such as entering or
+//! leaving a critical section.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -205,7 +208,7 @@ impl Schedule {
         }
     }
 
-    /// Records a step of a critical section. The arguments are those of `Observer::observe`.
+    /// Records an event on the lock. The arguments are those of `Observer::observe`.
     pub(super) fn observe(
         &self,
         thread: &'static str,
