@@ -86,10 +86,7 @@ pub(super) fn vanished_without_successor(path: &Path, cause: &io::Error) -> Stor
 fn vanished_with_detail(path: &Path, detail: &str) -> StorageError {
     let path = path.display();
     let problem = format!("{path} was deleted, moved or replaced while the node used it{detail}");
-    let remedy = format!(
-        "if it was only moved, or replaced by an up-to-date copy, start the node with it; \
-         otherwise {REPLACE}"
-    );
+    let remedy = format!("if it was only moved, start the node with it; otherwise {REPLACE}");
     StorageError::with_fixed_remedy(problem, &remedy)
 }
 
