@@ -20,9 +20,9 @@
 //!
 //! # bincode
 //!
-//! bincode 2.0.1 is complete and pinned. The project is unmaintained, and version 3.0.0 contains no
-//! code. Only the serde front end is used, and the format is simple enough to implement by hand if
-//! bincode has to be replaced.
+//! bincode 2.0.1 is complete. The project is unmaintained, and version 3.0.0 contains no code, so
+//! the manifest accepts only 2.x. Only the serde front end is used, and the format is simple enough
+//! to implement by hand if bincode has to be replaced.
 
 use std::cell::{Cell, RefCell};
 

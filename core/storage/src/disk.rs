@@ -7,7 +7,7 @@
 //! | `*.old` | a file that is no longer needed, and will be [freed](space::old_files) |
 //! | `snapshot-I-T.biglock` | a [snapshot] up to the entry with index I and term T |
 //! | `identity.biglock` | the [identity] of the directory and of its cluster |
-//! | `biglock.writes` | the [numbers](log::write_numbers) of the last begun and durable writes |
+//! | `biglock.writes` | the [numbers](log::write_numbers) of the last begun and acknowledged writes |
 //! | `commands.biglock` | the node's [notes](command_notes) on decoded commands |
 //! | `biglock.unfinished` | marks an [unfinished] `biglock restore` or `biglock recover` |
 //! | `lock` | locked by the process that uses the directory |

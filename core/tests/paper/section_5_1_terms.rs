@@ -249,7 +249,7 @@ fn messages_for_others_are_ignored() {
     assert_eq!(cluster.raft(1), &before);
 }
 
-/// Section 6: "servers process incoming RPC requests without consulting their current
+/// Dissertation, 4.1: "servers process incoming RPC requests without consulting their current
 /// configurations". But votes and replies from servers outside the configuration do not count.
 #[test]
 fn replies_from_servers_outside_the_configuration_do_not_count() {

@@ -191,7 +191,7 @@ impl Raft {
     ///
     /// Messages to another node are ignored. Requests from servers that are not members are
     /// answered: "servers process incoming RPC requests without consulting their current
-    /// configurations" (section 6). Votes and replies of such servers do not count.
+    /// configurations" (dissertation, 4.1). Votes and replies of such servers do not count.
     ///
     /// # Panics
     /// If the message proves that an invariant is violated: two leaders in one term, or a conflict

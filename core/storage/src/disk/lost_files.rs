@@ -59,7 +59,8 @@ pub(super) fn check(shared: &Shared) -> Result<Option<LostFiles>, StorageError> 
     if !knows_of_loss && all_are_intact(&findings) {
         return Ok(None);
     }
-    // `WithSnapshotFiles` outlives its directory.
+    // A node with `WithSnapshotFiles` keeps running if the snapshot directory is deleted, but it
+    // cannot save a snapshot until the operator has created that directory again.
     let lacks_snapshot = |found: &Finding| matches!(found, (NeededFile::Snapshot(_), Ok(Some(_))));
     let lacks_directory = findings.iter().any(lacks_snapshot)
         && folder.names().is_err_and(|error| is_missing(&error));

@@ -7,8 +7,10 @@ use biglock::lock::sync;
 use super::{exhaust, locked};
 use crate::checker;
 
-/// Calls `body` on another thread, because all executions of a search must begin with the same lock
-/// operations.
+/// Calls `body` on another operating system thread, which the current search cannot see.
+///
+/// A model generates its cases in one execution, and reuses them in later ones. If the search saw
+/// that work, those executions would begin with different lock operations, which loom forbids.
 pub(crate) fn apart<T: Send + 'static>(body: impl FnOnce() -> T + Send + 'static) -> T {
     let thread = std::thread::Builder::new().name("trials".into());
     let ended = thread
