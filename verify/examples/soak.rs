@@ -2,7 +2,7 @@
 //! at the first failure and prints how to reproduce it. A long run also checks coverage: it fails
 //! if some pair of features or faults was never tested together.
 //!
-//! ```text
+//! ```sh
 //! cargo run --release -p biglock-verify --example soak -- --minutes 60
 //! cargo run --release -p biglock-verify --example soak -- --seeds 1000 figure_8
 //! ```
