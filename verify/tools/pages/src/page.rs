@@ -7,7 +7,7 @@ use crate::command::{Command, Shell};
 /// The languages of fenced blocks that contain commands.
 const SHELLS: [&str; 3] = ["sh", "bash", "shell"];
 
-/// A link target or an inline code span, with its position on the page.
+/// A link target, an inline code span or a shell block, with its position on the page.
 #[derive(Debug)]
 pub struct Mention {
     /// The line on which it begins, from 1.
@@ -27,6 +27,8 @@ pub struct Page {
     pub links: Vec<Mention>,
     /// The inline code spans.
     pub code: Vec<Mention>,
+    /// The text of the page's shell blocks.
+    pub blocks: Vec<Mention>,
     /// The commands in the page's shell blocks. Every inline code span is also parsed as a command.
     pub commands: Vec<Command>,
 }
@@ -69,7 +71,12 @@ impl Page {
                         matches!(kind, CodeBlockKind::Fenced(name) if SHELLS.contains(&&*name));
                 }
                 Event::End(TagEnd::CodeBlock) if is_shell => {
-                    match shell.block(line() + 1, &content) {
+                    let first = line() + 1;
+                    page.blocks.push(Mention {
+                        line: first,
+                        text: content.clone(),
+                    });
+                    match shell.block(first, &content) {
                         Ok(commands) => page.commands.extend(commands),
                         Err(line) => panic!("{path}:{line}: a quote does not end"),
                     }

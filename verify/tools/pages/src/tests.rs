@@ -3,6 +3,7 @@
 
 mod commands;
 mod links;
+mod pasting;
 
 use crate::{Findings, Page, read};
 
