@@ -1,9 +1,8 @@
 //! In-memory storage for openraft's log and vote.
 
-use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
-use std::ops::RangeBounds;
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use openraft::OptionalSend;
@@ -23,7 +22,8 @@ pub(super) struct Log {
 #[derive(Default)]
 struct Stored {
     vote: Option<VoteOf<Types>>,
-    entries: BTreeMap<u64, EntryOf<Types>>,
+    /// All entries, from index 0. A vector is faster than a map for a log that is never purged.
+    entries: Vec<EntryOf<Types>>,
 }
 
 impl RaftLogReader<Types> for Log {
@@ -31,12 +31,15 @@ impl RaftLogReader<Types> for Log {
         &mut self,
         range: R,
     ) -> Result<Vec<EntryOf<Types>>, io::Error> {
-        let stored = self.stored.lock();
-        Ok(stored
-            .entries
-            .range(range)
-            .map(|(_, entry)| entry.clone())
-            .collect())
+        let first = match range.start_bound() {
+            Bound::Included(first) => *first,
+            Bound::Excluded(before) => before + 1,
+            Bound::Unbounded => 0,
+        };
+        let entries = &self.stored.lock().entries;
+        let rest = entries.get(first as usize..).unwrap_or_default();
+        let count = rest.partition_point(|entry| range.contains(&entry.index()));
+        Ok(rest[..count].to_vec())
     }
 
     async fn read_vote(&mut self) -> Result<Option<VoteOf<Types>>, io::Error> {
@@ -49,7 +52,7 @@ impl RaftLogStorage<Types> for Log {
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
         let stored = self.stored.lock();
-        let last = stored.entries.values().next_back();
+        let last = stored.entries.last();
         Ok(LogState {
             last_purged_log_id: None,
             last_log_id: last.map(|entry| entry.log_id()),
@@ -70,7 +73,6 @@ impl RaftLogStorage<Types> for Log {
         I: IntoIterator<Item = EntryOf<Types>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries = entries.into_iter().map(|entry| (entry.index(), entry));
         self.stored.lock().entries.extend(entries);
         written.io_completed(Ok(()));
         Ok(())
@@ -78,7 +80,7 @@ impl RaftLogStorage<Types> for Log {
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> Result<(), io::Error> {
         let first = last.map_or(0, |last| last.index + 1);
-        drop(self.stored.lock().entries.split_off(&first));
+        self.stored.lock().entries.truncate(first as usize);
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! openraft 0.10 on tokio: three nodes in one process.
 //!
-//! Modelled on the benchmark in openraft's repository (`benchmarks/minimal`).
+//! The setup follows the benchmark in openraft's repository (`benchmarks/minimal`). Unlike that
+//! benchmark by default, it proposes commands in batches, as the Biglock driver does.
 
 mod log;
 mod network;
@@ -10,17 +11,18 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::TryStreamExt;
 use openraft::{Config, EntryPayload, Raft, SnapshotPolicy};
 use tokio::runtime::{Builder, Runtime};
 
 use self::log::Log;
 use self::network::Network;
 use self::state_machine::Machine;
+use crate::in_flight::Window;
 use crate::stopwatch::now;
-use crate::{ELECTION_TIMEOUT, HEARTBEAT, MeasuredCluster, NODES, REPLY_TIMEOUT, number};
+use crate::{ELECTION_TIMEOUT, HEARTBEAT, MeasuredCluster, NODES, REPLY_TIMEOUT, command, number};
 
 /// openraft's default types, and its one-shot responder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,7 +60,7 @@ impl fmt::Display for Command {
     }
 }
 
-/// Three nodes, and the tokio runtime that they and the proposing tasks share.
+/// Three nodes, and the tokio runtime that they and the proposing task share.
 pub struct Cluster {
     runtime: Runtime,
     nodes: Vec<Handle>,
@@ -88,33 +90,25 @@ impl Cluster {
 }
 
 impl MeasuredCluster for Cluster {
-    /// Runs `in_flight` tasks. Each proposes one command at a time and awaits its reply.
+    /// Proposes `in_flight` commands in one call, awaits their replies, and repeats. The proposer
+    /// is a task on the nodes' runtime, which spares openraft a hand-off between threads.
     fn commit(&mut self, commands: u64, in_flight: usize) -> Duration {
-        let next = Arc::new(AtomicU64::new(self.proposed));
+        let (leader, first) = (self.nodes[0].clone(), self.proposed);
         self.proposed += commands;
-        let end = self.proposed;
+        let mut window = Window::new(first..self.proposed, in_flight);
         let begin = now();
-        let proposer = |_| {
-            let leader = self.nodes[0].clone();
-            let next = next.clone();
-            self.runtime.spawn(async move {
-                loop {
-                    let number = next.fetch_add(1, Ordering::Relaxed);
-                    if number >= end {
-                        return;
-                    }
-                    let command = Command(crate::command(number));
-                    let reply = leader.client_write(command).await;
-                    assert_eq!(reply.expect("a leader").data, number, "its own reply");
+        let proposer = self.runtime.spawn(async move {
+            while !window.is_over() {
+                let commands = window.open().map(|number| Command(command(number)));
+                let replies = leader.client_write_many(commands).await;
+                let mut replies = replies.expect("a running node");
+                while let Some(reply) = replies.try_next().await.expect("a running node") {
+                    window.reply(reply.expect("a leader").response);
                 }
-            })
-        };
-        let proposers: Vec<_> = (0..in_flight).map(proposer).collect();
-        self.runtime.block_on(async {
-            for proposer in proposers {
-                proposer.await.expect("every command is committed");
             }
         });
+        let proposed = self.runtime.block_on(proposer);
+        proposed.expect("every command is committed");
         begin.elapsed()
     }
 }
