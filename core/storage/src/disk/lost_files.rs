@@ -113,7 +113,8 @@ fn describe(folder: &dyn Folder, report: &Report, lacks_directory: bool) -> Stri
         "{} was {how} or emptied while the node used it{others}. Do not stop or restart this node: \
          its memory may hold the only copy of the data. Stop whatever changes the files, make sure \
          of free disk space, {create}and commit any write, so that the node takes a snapshot. \
-         Repeat the write until the node reports the repair",
+         Repeat the write until the node reports the repair. With a `SnapshotStore` of your own, \
+         also call `Node::snapshot` after each write",
         folder.path(&file.name()).display()
     )
 }
