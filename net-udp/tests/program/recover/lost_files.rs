@@ -115,7 +115,12 @@ fn assert_a_snapshot_saves_the_data(prefix: &str, harm: fn(&Path)) {
     }
     cluster.run(&["put", "c", ""]).succeeded();
     for node in &cluster.nodes {
-        node.error_line(&[prefix, "Do not stop or restart", "commit any write"]);
+        node.error_line(&[
+            prefix,
+            "Do not stop or restart",
+            "commit any write",
+            "`SnapshotStore` of your own, also call `Node::snapshot`",
+        ]);
     }
     write_and_snapshot("d");
     for node in &cluster.nodes {
