@@ -9,7 +9,7 @@ use biglock_launcher::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::process::{Program, all_gone, biglock, kill, run};
+use crate::process::{Program, all_gone, biglock, kill, run, until};
 
 /// Starts a demo of three nodes in a separate temporary folder.
 fn demo(args: &[&str]) -> (Program, TempDir) {
@@ -23,16 +23,15 @@ fn demo(args: &[&str]) -> (Program, TempDir) {
 fn processes(demo: &Program) -> Vec<u32> {
     let started = |node: u32| {
         let line = demo.line(&[&format!("node {node}"), "started: process"]);
-        let number = line
-            .split("process ")
-            .nth(1)
-            .and_then(|rest| rest.split(',').next());
-        number
-            .expect("the line names the process")
-            .parse()
-            .expect("a number")
+        process_in(&line).expect("the line names the process")
     };
     (1..=3).map(started).collect()
+}
+
+/// The process id in a line that reports the start or restart of a node.
+fn process_in(line: &str) -> Option<u32> {
+    let (_, rest) = line.split_once(": process ")?;
+    rest.split(',').next()?.parse().ok()
 }
 
 fn is_empty(folder: &Path) -> bool {
@@ -184,7 +183,8 @@ fn ctrl_c_leaves_no_process_and_no_file() {
 
 #[test]
 fn sigkill_leaves_no_process_and_no_file() {
-    // While all nodes run, and while one is dead, so that no process uses its data folder.
+    // While all nodes run, and while one is dead, so that no process uses its data folder. The last
+    // case races with the restart of that node.
     let slow = [
         "--pause-ms=0",
         "--election-timeout-min-ms=1500",
@@ -193,18 +193,20 @@ fn sigkill_leaves_no_process_and_no_file() {
     for (args, line) in [
         (&["--pause-ms=60000"][..], "LEADS term"),
         (&slow, "kill -9 node"),
+        (&slow, "after the kill"),
     ] {
         let (demo, folder) = demo(&[&["--rounds=1000"], args].concat());
-        let pids = processes(&demo);
+        let mut pids = processes(&demo);
         demo.line(&[line]);
         demo.signal(Signal::KILL);
-        assert_eq!(
-            demo.ended().status.code(),
-            None,
-            "the demo cannot handle SIGKILL"
-        );
+        let ended = demo.ended();
+        assert_eq!(ended.status.code(), None, "the demo cannot handle SIGKILL");
+        // The demo may have restarted the dead node before the signal arrived.
+        pids.extend(ended.stdout.lines().filter_map(process_in));
         all_gone(&pids);
-        assert!(is_empty(folder.path()));
+        // It may also have died before it reported that restart. The new process then recreates
+        // the folder, and removes it again when it stops.
+        until(|| is_empty(folder.path()));
     }
 }
 
