@@ -128,10 +128,15 @@ impl Servers {
         self.answered.contains_key(&address)
     }
 
-    /// The configured addresses from which no node of the client's cluster has replied yet.
-    pub(super) fn unidentified(&self) -> BTreeSet<SocketAddr> {
-        let listed = self.listed_ips();
-        listed.filter(|at| !self.is_identified(*at)).collect()
+    /// The configured addresses from which no node of the client's cluster has replied yet. They
+    /// are in the order in which a search tries them: by node ID, and then those without an ID.
+    pub(super) fn unidentified(&self) -> Vec<SocketAddr> {
+        let mut listed = Vec::from_iter(&self.listed);
+        listed.sort_by_key(|(id, _)| *id);
+        let mut seen = BTreeSet::new();
+        let ips = listed.into_iter().flat_map(|(_, at)| self.hosts.ips(at));
+        ips.filter(|at| !self.is_identified(*at) && seen.insert(*at))
+            .collect()
     }
 
     /// Returns the next configured address in round-robin order, to try when a learned one is

@@ -168,6 +168,67 @@ fn a_faster_cluster_at_a_later_address_does_not_take_the_snapshot() {
     }
 }
 
+/// Node 1 is down, and node 3's address belongs to another cluster, which has the lowest address
+/// and answers first.
+#[test]
+fn a_dead_node_does_not_bind_the_client_to_a_faster_cluster_at_a_later_address() {
+    const STALE: u64 = 2;
+    const OWN: u64 = 12;
+    let mut cells = Vec::new();
+    for dead in [State::Killed, State::Silent] {
+        for has_ids in [true, false] {
+            for earlier in [None, Some(State::Killed), Some(State::Silent)] {
+                for (delay_ms, timeout_ms) in [(1, 700), (30, 700), (1, 10_000), (30, 10_000)] {
+                    cells.push((dead, has_ids, earlier, delay_ms, timeout_ms));
+                }
+            }
+        }
+    }
+    check_cells(&cells, |&(dead, has_ids, earlier, delay_ms, timeout_ms)| {
+        let mut nodes = Node::cluster(&[1, 11, OWN], 5, OWN);
+        nodes.get_mut(&1).unwrap().state = dead;
+        nodes.get_mut(&11).unwrap().state = earlier.unwrap_or(State::Killed);
+        nodes.get_mut(&OWN).unwrap().uplink.delay = ms(delay_ms);
+        nodes.insert(STALE, Node::new((13, STALE), 6, (13, STALE)));
+        let mut config = listing(&[1], ms(timeout_ms));
+        let others = earlier.map(|_| (11, 11)).into_iter();
+        for (id, host) in others.chain([(OWN, OWN), (13, STALE)]) {
+            if has_ids {
+                config.servers.insert(NodeId(id), address(host));
+            } else {
+                config.addresses.push(address(host).into());
+            }
+        }
+        let (network, mut client) = Network::with_client(nodes, config);
+        client.snapshot(1).unwrap_err();
+        let later = client.snapshot(OWN).and_then(|_| client.call("a"));
+        if network.site().nodes[&STALE].first_admitted.is_some() {
+            return Err("the other cluster has served a call".into());
+        }
+        later.map(drop).map_err(|why| why.to_string())
+    });
+}
+
+/// An address that has answered, or whose port is closed, does not delay the next one.
+#[test]
+fn a_short_timeout_suffices_to_find_a_node_at_the_last_address() {
+    let mut cells = Vec::new();
+    for situation in [Situation::PublishedPorts, Situation::NoMajority] {
+        cells.extend([State::Runs, State::Killed].map(|others| (situation, others)));
+    }
+    check_cells(&cells, |&(situation, others)| {
+        let (mut nodes, hosts) = (situation.nodes(), [3, 4, 5, 6, 7]);
+        for host in hosts {
+            nodes.get_mut(&host).unwrap().state = others;
+        }
+        let mut config = listing(&hosts, ms(300));
+        config.servers.insert(NodeId(2), address(PRIVATE + 2));
+        config.addresses.push(address(2).into());
+        let (_, mut client) = Network::with_client(nodes, config);
+        client.snapshot(2).map(drop).map_err(|why| why.to_string())
+    });
+}
+
 #[test]
 fn a_listed_node_that_is_not_a_member_is_reported_as_such() {
     for (hosts, listing_ms) in [([1, 4], 0), ([2, 4], 0), ([4, 2], 20), ([2, 4], 500)] {
