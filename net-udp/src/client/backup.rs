@@ -1,11 +1,11 @@
 //! Reads a backup from a node of a running cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{self, Read};
 use std::time::Duration;
 
-use biglock::{DiskCondition, NodeId, Time};
+use biglock::{DiskCondition, NodeId, ReadError, Time};
 use bytes::{Buf, Bytes};
 
 use super::error::{ClientError, LastResponse};
@@ -89,7 +89,7 @@ pub struct RemoteBackup<'a> {
 /// What the client has learned about the nodes from failed attempts to fetch the first chunk.
 #[derive(Default)]
 struct Attempts {
-    /// The latest response of a busy node.
+    /// The latest response of a busy node, unless that node has since failed or fallen silent.
     busy: Option<LastResponse>,
     /// The nodes that were still processing the request, or sending the reply, when their latest
     /// attempt timed out.
@@ -98,6 +98,60 @@ struct Attempts {
     ignored: BTreeMap<NodeId, u32>,
     /// The error that made the client give up on a node, to report if no other node succeeds.
     failure: Option<ClientError>,
+    /// The nodes that have replied "busy", as a node does while it takes the snapshot.
+    begun: BTreeSet<NodeId>,
+    /// Those of the `begun` nodes that did not respond to their latest attempt.
+    vanished: BTreeSet<NodeId>,
+}
+
+impl Attempts {
+    /// Records whether `node` is busy, according to the `response` to its latest attempt.
+    fn track_busy(&mut self, node: NodeId, response: Option<LastResponse>) {
+        self.vanished.remove(&node);
+        match response {
+            Some(LastResponse::Busy(_)) => {
+                self.busy = response;
+                self.begun.insert(node);
+            }
+            None | Some(LastResponse::Nothing) => {
+                self.busy.take_if(|busy| *busy == LastResponse::Busy(node));
+                if response.is_some() && self.begun.contains(&node) {
+                    self.vanished.insert(node);
+                }
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Records the error with which a node has ended the backup. If failed snapshots stop a
+    /// majority, the reads of the other nodes time out, which must not hide the cause.
+    fn on_failure(&mut self, error: ClientError) {
+        let has_cause = matches!(self.failure, Some(ClientError::Backup { .. }));
+        if !has_cause || !is_read_timeout(&error) {
+            self.failure = Some(error);
+        }
+    }
+
+    /// The error to report instead of a timeout of the client, if there is one.
+    ///
+    /// A node sends its error only in reply to a request. If its process exits before the client's
+    /// next retry, the client can only point to that node's log.
+    fn into_failure(self) -> Option<ClientError> {
+        let failure = self.failure?;
+        Some(match self.vanished.first() {
+            Some(&node) if is_read_timeout(&failure) => {
+                let why = "it stopped answering after the request, and the other nodes cannot \
+                           reach a leader: if it has exited, its log names the cause";
+                let why = why.into();
+                ClientError::Backup { node, why }
+            }
+            _ => failure,
+        })
+    }
+}
+
+fn is_read_timeout(error: &ClientError) -> bool {
+    matches!(error, ClientError::Backup { why, .. } if *why == ReadError::NoLeader.to_string())
 }
 
 /// If `error` is a timeout, returns the last response that the client received before it.
@@ -136,13 +190,14 @@ impl RemoteBackup<'_> {
             self.choose_next(&mut nodes, &mut attempts, error, attempt);
         }
         let is_busy = attempts.busy.is_some() && until == limit;
-        let heard = attempts.busy.or(attempts.working.into_values().next());
+        let heard = attempts.busy.or(attempts.working.values().next().copied());
         let timed_out = ClientError::TimedOut {
             timeout: if is_busy { limit.since(now) } else { timeout },
             heard: heard.unwrap_or(LastResponse::Nothing),
             may_have_run: false,
         };
-        Err(attempts.failure.filter(|_| !is_busy).unwrap_or(timed_out))
+        let failure = attempts.into_failure().filter(|_| !is_busy);
+        Err(failure.unwrap_or(timed_out))
     }
 
     /// Records a failed attempt at `nodes[0]`, and updates `nodes` for the next attempt: that node
@@ -155,11 +210,12 @@ impl RemoteBackup<'_> {
         error: ClientError,
         wait: Duration,
     ) {
+        attempts.track_busy(self.node, heard(&error));
         let was_working = attempts.working.remove(&self.node).is_some();
         let ignored = attempts.ignored.entry(self.node).or_default();
         match heard(&error) {
-            busy @ Some(LastResponse::Busy(_)) => {
-                (attempts.busy, *ignored) = (busy, 0);
+            Some(LastResponse::Busy(_)) => {
+                *ignored = 0;
                 if nodes.len() > 1 && self.has_hung_disk(wait) {
                     nodes.rotate_left(1);
                 }
@@ -185,7 +241,7 @@ impl RemoteBackup<'_> {
                 }
             }
             None => {
-                attempts.failure = Some(error);
+                attempts.on_failure(error);
                 nodes.remove(0);
             }
         }

@@ -1,6 +1,7 @@
 //! Tables of the client's rules. Each runs the shipped client in virtual time, in all combinations
 //! of a rule's inputs. The nodes are scripted; `cargo verify real-client` has the shipped ones.
 
+mod backup_errors;
 mod binding;
 mod long_answers;
 mod near_timeout;

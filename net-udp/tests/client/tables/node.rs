@@ -63,6 +63,8 @@ pub struct Node {
     /// It waits for its first snapshot, so it serves no read.
     pub joins: bool,
     pub is_busy: bool,
+    /// The error with which it ends every backup.
+    pub backup_error: Option<String>,
     /// The time that a request takes, and that of a request for the members.
     pub work: Duration,
     pub listing: Duration,
@@ -222,6 +224,10 @@ impl Node {
         let answer = Bytes::from(vec![7; self.answer_length]);
         let outcome = match ask {
             _ if self.is_busy => return (now, Outcome::Busy),
+            AnyAsk::Backup { .. } if self.backup_error.is_some() => {
+                let why = self.backup_error.clone().unwrap_or_default();
+                Outcome::Value(biglock::codec::encode(&BackupReply::Ended(why)).into())
+            }
             AnyAsk::Snapshot => Outcome::Snapshot(Position::default()),
             AnyAsk::Read(_) | AnyAsk::Members | AnyAsk::Backup { .. }
                 if self.joins || !has_leader =>
@@ -356,8 +362,9 @@ impl Node {
     }
 }
 
-/// The answer to a request for a backup: its whole length, and a chunk.
+/// The answer to a request for a backup: its whole length and a chunk, or an error.
 #[derive(serde::Serialize)]
 enum BackupReply {
     Chunk(u64, Bytes),
+    Ended(String),
 }
