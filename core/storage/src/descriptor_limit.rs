@@ -9,8 +9,10 @@
 use std::fmt::Display;
 use std::io;
 
-const OF_PROCESS: &str = "the process has reached its limit on open files: raise it with \
-    `ulimit -n`, or with `LimitNOFILE` under systemd";
+/// Some warnings forbid a restart, so this also names a remedy that needs none.
+const OF_PROCESS: &str = "the process has reached its limit on open files: raise it with `prlimit` \
+    on Linux while the process runs, and for its next start with `ulimit -n`, or with \
+    `LimitNOFILE` under systemd";
 const OF_SYSTEM: &str = "the system has reached its limit on open files: close some in other \
     programs, or raise it with the sysctl `fs.file-max` (`kern.maxfiles` on macOS)";
 const OF_WINDOWS: &str = "the process has too many open files or sockets: close some";

@@ -17,6 +17,8 @@ mod disk;
 mod error;
 mod memory;
 mod traits;
+#[doc(hidden)]
+pub mod write_access;
 
 pub use disk::{DiskStorage, WithSnapshotFiles};
 pub use error::StorageError;

@@ -197,7 +197,7 @@ impl CommandNotes {
                 target: "biglock::disk",
                 "cannot write commands.biglock ({error}), so the next start may not notice a \
                  changed command type: {}",
-                biglock_storage::descriptor_limit::remedy(&error)
+                biglock_storage::write_access::remedy_for_warning(&error)
                     .unwrap_or("check the data directory and the free disk space")
             ),
         }

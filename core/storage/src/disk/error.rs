@@ -8,7 +8,7 @@ use std::path::Path;
 use biglock_raft::NodeId;
 
 use crate::error::means_no_room;
-use crate::{StorageError, descriptor_limit};
+use crate::{StorageError, write_access};
 
 /// The remedy for a node that lost data. The node cannot know whether it is the only member, or
 /// whether the others have the same fault, so the advice must be safe in those cases too.
@@ -30,8 +30,12 @@ pub(crate) fn failed(action: &str, file: &Path, cause: impl Display, remedy: &st
 
 /// The error for a file that cannot be written.
 pub(crate) fn unwritable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError {
-    let remedy = "check that the disk has room and is sound, then start the node again";
-    move |cause| failed("write", file, cause, remedy)
+    move |cause| {
+        let remedy = write_access::remedy(&cause);
+        let remedy = remedy.unwrap_or("check that the disk has room and is sound");
+        let remedy = format!("{remedy}, then start the node again");
+        failed("write", file, cause, &remedy)
+    }
 }
 
 /// The error for a failed snapshot write. The incomplete file is deleted, so a full disk is
@@ -50,6 +54,10 @@ pub(super) fn unsaved(file: &Path) -> impl Fn(io::Error) -> StorageError {
 /// The error for a file that cannot be read.
 pub(crate) fn unreadable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError {
     move |cause| {
+        // The storage opens every file for writing too, even to read it.
+        if write_access::remedy(&cause) == Some(write_access::READ_ONLY) {
+            return failed("open", file, cause, write_access::READ_ONLY);
+        }
         let remedy = format!(
             "check the disk, and that this user may read and write the file; if it is damaged, \
              {REPLACE}"
@@ -76,7 +84,7 @@ pub(super) fn vanished(path: &Path) -> StorageError {
 
 /// The error for an active segment that has disappeared, if the log cannot continue in a new one.
 pub(super) fn vanished_without_successor(path: &Path, cause: &io::Error) -> StorageError {
-    let cause = descriptor_limit::explain(cause);
+    let cause = write_access::explain(cause);
     vanished_with_detail(
         path,
         &format!(", and no new log file can be created: {cause}"),

@@ -7,7 +7,7 @@ use std::path::{self, Path, PathBuf};
 
 use super::error::{OWN_DIRECTORY, failed};
 use super::held_files::when_released;
-use crate::StorageError;
+use crate::{StorageError, write_access};
 
 /// An open file.
 pub trait File: Read + Write + Seek + Send + fmt::Debug {
@@ -80,6 +80,25 @@ pub trait Folder: Send + Sync + fmt::Debug {
     /// Returns false if the directory is known to have been deleted, moved or replaced.
     fn is_in_place(&self) -> bool {
         true
+    }
+}
+
+/// Warns if the storage will not be able to create files. Opening an existing storage may create
+/// none, so the node would otherwise seem healthy until its first snapshot stops it. Other errors,
+/// such as a full disk, are reported by the writes that they affect.
+pub(super) fn warn_if_unwritable(folder: &dyn Folder) {
+    // If a crash leaves this file behind, the next start deletes it like any obsolete snapshot.
+    const PROBE: &str = "snapshot-probe.old";
+    let created = folder.create(PROBE).map(drop);
+    if let Err(error) = created.and_then(|()| folder.remove(PROBE))
+        && let Some(remedy) = write_access::remedy(&error)
+    {
+        tracing::warn!(
+            target: "biglock::disk",
+            "can't create files in {}: {error}. This node will stop when it next needs a new file, \
+             as for a snapshot or a backup; {remedy}",
+            folder.path("").display()
+        );
     }
 }
 
@@ -364,8 +383,11 @@ impl FileLock {
     /// does not support `File::try_lock`, such as Android as of Rust 1.95.
     fn take(folder: &Path, name: &str) -> Result<FileLock, StorageError> {
         let path = folder.join(name);
-        let remedy = "check that this user may write to the directory";
-        let fail = |cause| failed("lock", &path, cause, remedy);
+        let fail = |cause: io::Error| {
+            let remedy = write_access::remedy(&cause);
+            let remedy = remedy.unwrap_or("check that this user may write to the directory");
+            failed("lock", &path, cause, remedy)
+        };
         let opened = when_released(|| read_write().create(true).truncate(false).open(&path));
         let file = opened.map_err(fail)?;
         match file.try_lock() {

@@ -21,6 +21,10 @@
 //!
 //! The check reads only file lengths and a few record headers, so it does not find other damage.
 //! Before an all-clear, it also verifies the identity, and the snapshot's length and first block.
+//!
+//! At the limit on open files, the check cannot open the active segment, and so misses its loss
+//! until a descriptor is free. Knowing of the loss would not help: the next write would have to
+//! create a segment, and the node would stop when that fails.
 
 mod needed;
 mod watch;

@@ -9,7 +9,7 @@ use biglock_lock::Clock;
 use biglock_raft::{NodeId, Position};
 
 use super::error::{REPLACE, damaged, failed, unreadable, unwritable};
-use super::files::{Folder, LOCK, RealFolder};
+use super::files::{Folder, LOCK, RealFolder, warn_if_unwritable};
 use super::log::index::Index;
 use super::log::recovery::{self, Recovered};
 use super::log::segment::{self, Segment};
@@ -24,7 +24,7 @@ use super::space::shortage::with_room;
 use super::space::{large_files, old_files};
 use super::storage::{DiskStorage, take_unneeded};
 use super::{identity, unfinished};
-use crate::{StorageError, compat};
+use crate::{StorageError, compat, write_access};
 
 /// The files to lock. An operator may delete `lock` because it looks stale, so `biglock.writes` is
 /// locked too.
@@ -44,7 +44,8 @@ impl DiskStorage {
     /// [`open_existing`](DiskStorage::open_existing).
     ///
     /// Reads and checks the whole log. If a crash interrupted the last write, that write is
-    /// [dropped](DiskStorage::dropped).
+    /// [dropped](DiskStorage::dropped). Logs a warning if this user may not create files in the
+    /// directory.
     ///
     /// Earlier versions wrote a database, `biglock.redb`. With the feature `redb`, its contents are
     /// migrated to the current format, and the database is deleted. Earlier versions cannot use the
@@ -115,6 +116,7 @@ impl DiskStorage {
         check(&Shared::new(folder.clone(), sizes, Clock::monotonic()), id)?;
         let mut storage = DiskStorage::open_in(folder, id, sizes, Clock::monotonic())?;
         storage._locks = locks;
+        warn_if_unwritable(&*storage.shared.folder);
         storage.start_thread()?;
         Ok(storage)
     }
@@ -152,7 +154,7 @@ impl DiskStorage {
         let Recovered { state, index, .. } = log;
         numbers
             .acknowledge(state.now.writes)
-            .map_err(unwritable(&path))?;
+            .map_err(unwritable(&folder.path(write_numbers::FILE)))?;
         segments.retain(|first| *first < segment.first);
         segments.push(segment.first);
         delete_leftovers(&shared, &mut segments, &index, state.now.snapshot);
@@ -245,9 +247,10 @@ fn create_log(
             format!("{path} is missing, but {evidence} shows that this node has written to it");
         return Err(StorageError::with_remedy(problem, REPLACE));
     }
-    let remedy = "check the free disk space, and that this user may write to the directory";
-    Segment::create(folder, &State::new(id), &[])
-        .map_err(|cause| failed("make", &path, cause, remedy))?;
+    Segment::create(folder, &State::new(id), &[]).map_err(|cause| {
+        let remedy = write_access::remedy(&cause).unwrap_or("check the free disk space");
+        failed("make", &path, cause, remedy)
+    })?;
     Ok(1)
 }
 

@@ -102,7 +102,7 @@ pub(crate) fn shorten(
 
 /// Warns that obsolete files could not be deleted. The next startup tries again.
 pub(crate) fn report(folder: &dyn Folder, error: &io::Error) {
-    let (folder, error) = (folder.path(""), crate::descriptor_limit::explain(error));
+    let (folder, error) = (folder.path(""), crate::write_access::explain(error));
     // Keep this tracing target stable, because users' log filters refer to it.
     tracing::warn!(
         target: "biglock::storage::disk::removal",

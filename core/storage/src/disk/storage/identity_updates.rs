@@ -31,14 +31,12 @@ impl DiskStorage {
             && let Err(error) = self.write_identity()
         {
             let path = self.shared.folder.path(identity::FILE);
-            let remedy = match crate::descriptor_limit::remedy(&error) {
-                Some(_) => "raise the limit on open files, for example with `prlimit`",
-                None => "check the disk and its free space",
-            };
+            let remedy = crate::write_access::remedy_for_warning(&error);
+            let remedy = remedy.unwrap_or("check the disk and its free space");
             tracing::warn!(
                 target: "biglock::disk",
-                "can't rewrite {}: {error}. Do not stop or restart this node; {remedy}, and commit \
-                 another write",
+                "can't rewrite {}: {error}. Do not stop or restart this node; {remedy}. Then \
+                 commit another write",
                 path.display()
             );
         }

@@ -1,4 +1,5 @@
-//! A process that runs out of file descriptors: each error names the limit, and not the disk.
+//! Files that cannot be opened, because of a limit on file descriptors or for lack of write access:
+//! each error names that cause, and not the disk.
 
 use std::io;
 use std::path::PathBuf;
@@ -116,4 +117,22 @@ fn the_limit_does_not_hide_a_deleted_log() {
     assert!(text.contains(LIMITS[0].1), "{text}");
     assert!(text.contains("keep all remaining files"), "{text}");
     assert_eq!(error.reason(), "it cannot read its data");
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs a Unix")]
+fn every_failed_write_names_the_missing_access_instead_of_the_disk() {
+    // EPERM, EACCES and EROFS.
+    for (code, remedy) in [(1, "`chown`"), (13, "`chown`"), (30, "mount")] {
+        let attempt = |left| use_all_files(&Limited::new(FakeDisk::default(), left, code));
+        let errors = (0..1000).map_while(|left| attempt(left).err());
+        // Files are opened for writing even to read them, which a read-only file system refuses.
+        let errors = errors.filter(|error| code == 30 || !error.problem().contains("can't read"));
+        let errors = Vec::from_iter(errors.map(|error| error.to_string()));
+        assert!(errors.len() > 10, "{errors:?}");
+        for text in errors {
+            assert!(text.contains(remedy), "{text}");
+            assert!(!text.contains("room") && !text.contains("new id"), "{text}");
+        }
+    }
 }

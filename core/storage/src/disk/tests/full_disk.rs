@@ -274,3 +274,18 @@ fn snapshot_files_give_way_to_another_log() {
     files.write(&outside(), vote(1)).unwrap();
     assert_eq!(disk.room(), Some(4 * BLOCK + 1000));
 }
+
+/// The log has preallocated space, but each update of the identity needs a new file.
+#[test]
+fn a_registry_that_does_not_fit_is_an_error_of_the_identity_file() {
+    let disk = FakeDisk::default();
+    let mut storage = open(&disk).unwrap();
+    storage.identity(&outside()).unwrap();
+    storage.write(&outside(), vote(1)).unwrap();
+    disk.limit(Some(0));
+    storage.write(&outside(), vote(1)).unwrap();
+    let error = storage.write(&outside(), lost_files::registration(1));
+    let error = error.unwrap_err().to_string();
+    assert!(error.contains("identity.biglock: "), "{error}");
+    assert!(error.contains("the disk has room"), "{error}");
+}

@@ -228,7 +228,7 @@ fn a_file_that_comes_back_incomplete_gets_no_all_clear() {
     }
 }
 
-fn registration(index: u64) -> Batch {
+pub(super) fn registration(index: u64) -> Batch {
     let registry = Registry {
         cluster: ClusterId(7),
         folders: Default::default(),
