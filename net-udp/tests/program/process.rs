@@ -64,6 +64,11 @@ impl Program {
         self.stderr.find(words, TIMEOUT).0
     }
 
+    #[cfg(target_os = "linux")]
+    pub fn id(&self) -> u32 {
+        self.process.id()
+    }
+
     pub fn signal(&self, signal: Signal) {
         self.process.signal(signal).expect("the process exists");
     }

@@ -206,6 +206,43 @@ fn a_damaged_folder_is_refused_unless_a_part_of_it_is_requested() {
     cluster.expect(&["list"], "first\nsecond\n");
 }
 
+/// Without `biglock.writes`, only the name of the last log file shows that writes are missing.
+#[test]
+fn an_empty_or_inaccessible_log_file_counts_as_one_full_of_zeros() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let old = folder.path().join("old");
+    drop(with_one_deposit(&old));
+    fs::write(old.join("biglock.writes"), "").expect("a file");
+    let last = old.join("log-000000001000.biglock");
+    let attempt = |harm: &str, salvage: &[&str]| {
+        let _ = fs::remove_file(&last);
+        let harmed = match harm {
+            "zeros" => fs::write(&last, [0; 4096]),
+            "empty" => fs::write(&last, ""),
+            _ => std::os::unix::fs::symlink("missing", &last),
+        };
+        harmed.expect("a file");
+        let new = tempfile::tempdir().expect("a folder");
+        let mut command = biglock(&["recover", "--id=1", "--data"]);
+        command.arg(&old).args(salvage);
+        Program::start(command.arg("--into").arg(new.path())).ended()
+    };
+    let losses = |harm| {
+        let salvaged = attempt(harm, &["--salvage"]);
+        salvaged.succeeded();
+        let (losses, _) = salvaged.stdout.split_once("\n\n").expect("a report");
+        losses.to_owned()
+    };
+    let expected = losses("zeros");
+    assert!(expected.contains("damaged         log-"), "{expected}");
+    let path = last.display().to_string();
+    for harm in ["zeros", "empty", "dangling link"] {
+        attempt(harm, &[]).failed_with(&[&path, "it is damaged", "--salvage"]);
+        assert_eq!(losses(harm), expected, "{harm}");
+    }
+    attempt("dangling link", &[]).failed_with(&["No such file"]);
+}
+
 #[derive(Serialize, Deserialize)]
 struct Deposit<Amount>(Amount);
 

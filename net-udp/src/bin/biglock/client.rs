@@ -5,7 +5,6 @@ mod cluster;
 mod keys;
 mod list;
 mod members;
-mod output;
 mod snapshot;
 mod transfer;
 

@@ -11,6 +11,7 @@ mod logging;
 mod new_folder;
 mod node;
 mod node_event;
+mod output;
 mod progress;
 mod recover;
 mod restore;

@@ -158,11 +158,15 @@ pub fn names(folder: &Path) -> io::Result<Vec<OsString>> {
 }
 
 /// Whether the file `name` holds a node's durable data. Temporary, empty and lock files do not.
-pub fn has_data(folder: &Path, name: &OsString) -> bool {
-    let text = name.to_string_lossy();
-    let is_lasting = text.ends_with(".biglock") || text.starts_with("biglock.");
+fn has_data(folder: &Path, name: &OsString) -> bool {
     let metadata = folder.join(name).metadata();
-    is_of_storage(name) && is_lasting && metadata.is_ok_and(|file| file.is_file() && file.len() > 0)
+    is_data_file(name) && metadata.is_ok_and(|file| file.is_file() && file.len() > 0)
+}
+
+/// Whether `name` is that of a file for a node's durable data, and not of a temporary or lock file.
+pub fn is_data_file(name: &OsStr) -> bool {
+    let text = name.to_string_lossy();
+    is_of_storage(name) && (text.ends_with(".biglock") || text.starts_with("biglock."))
 }
 
 /// Whether `name` looks like the name of a file that `DiskStorage` creates.

@@ -12,9 +12,11 @@ use biglock::backup::{cluster_of, only_member};
 use biglock::disk_parts::{self, Salvaged};
 use biglock::node::recovered_notes;
 use biglock::raft::ClusterId;
+use biglock::storage::write_access;
 use biglock::{Batch, DiskStorage, Members, NodeId, Outside, SnapshotStore, Storage, StorageError};
 
 use crate::new_folder::{self, NewFolder, NewTerms};
+use crate::output::print_report;
 use crate::{errors, value_parsers};
 use folder_copy::Source;
 
@@ -79,10 +81,14 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
         .map_err(|why| explain(why, copy.path(), args))
         .with_context(|| format!("cannot recover {}", args.data.display()))?;
     copy.complete()?;
-    errors::report_success(|| print_result(found, id, &args.into))
+    errors::report_success(|| {
+        Ok(print_report(|out| {
+            print_result(out, found, id, &args.into)
+        })?)
+    })
 }
 
-fn print_result(found: Found, id: NodeId, into: &Path) -> anyhow::Result<()> {
+fn print_result(out: &mut impl Write, found: Found, id: NodeId, into: &Path) -> io::Result<()> {
     let Found {
         cluster,
         members,
@@ -92,7 +98,6 @@ fn print_result(found: Found, id: NodeId, into: &Path) -> anyhow::Result<()> {
         salvaged,
         unreadable,
     } = found;
-    let mut out = io::stdout().lock();
     writeln!(
         out,
         "last entry      {} of {}; the snapshot ends at entry {snapshot}",
@@ -110,7 +115,7 @@ fn print_result(found: Found, id: NodeId, into: &Path) -> anyhow::Result<()> {
         writeln!(out, "dropped         {dropped}")?;
     }
     if let Some(salvaged) = salvaged {
-        print_losses(&mut out, &salvaged)?;
+        print_losses(out, &salvaged)?;
     }
     writeln!(
         out,
@@ -259,7 +264,8 @@ fn save_notes(store: &dyn SnapshotStore, folder: &Path, notes: &[u8]) -> Result<
     let synced = saved.and_then(|()| File::options().write(true).open(&path)?.sync_all());
     synced.map_err(|why| {
         let problem = format!("can't write {}: {why}", path.display());
-        StorageError::with_remedy(problem, "check the disk and its free space")
+        let remedy = write_access::remedy(why).unwrap_or("check the disk and its free space");
+        StorageError::with_remedy(problem, remedy)
     })
 }
 

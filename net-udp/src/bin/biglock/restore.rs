@@ -1,7 +1,7 @@
 //! `biglock restore`: creates a single-node cluster from a backup.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -10,6 +10,7 @@ use biglock::backup::{self, BackupInfo, RestoreOptions};
 use biglock::{DiskStorage, NodeId};
 
 use crate::new_folder::{self, NewFolder, NewTerms};
+use crate::output::print_line;
 use crate::progress::Progress;
 use crate::{errors, value_parsers};
 
@@ -58,20 +59,23 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
         open_file(&args.file)
     };
     let input = input.with_context(|| cannot("read"))?;
-    let mut out = io::stdout();
     let Some((id, into)) = args.id.map(NodeId).zip(args.into.as_deref()) else {
         let last = backup::verify(input).with_context(|| cannot("use"))?.last;
-        let index = last.index;
-        writeln!(out, "{name}: undamaged, to entry {index} of {}", last.term)?;
+        let (index, term) = (last.index, last.term);
+        print_line(format_args!(
+            "{name}: undamaged, to entry {index} of {term}"
+        ))?;
         return Ok(ExitCode::SUCCESS);
     };
     let last = restore(input, id, into, args)
         .with_context(|| cannot("restore"))?
         .last;
-    errors::report_success(|| {
-        writeln!(out, "restored to entry {} of {}", last.index, last.term)?;
-        Ok(writeln!(out, "{}", new_folder::next_steps(id, into))?)
-    })
+    let next_steps = new_folder::next_steps(id, into);
+    let report = format!(
+        "restored to entry {} of {}\n{next_steps}",
+        last.index, last.term
+    );
+    errors::report_success(|| Ok(print_line(report)?))
 }
 
 type Input = Progress<Box<dyn Read>>;

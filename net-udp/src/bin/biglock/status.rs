@@ -3,7 +3,7 @@
 pub mod details;
 mod metrics;
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,6 +16,7 @@ use comfy_table::{Table, presets};
 use serde::Serialize;
 
 use crate::errors::ExitCodes;
+use crate::output::print_report;
 use crate::shell;
 use crate::value_parsers::{self, Servers};
 
@@ -143,11 +144,21 @@ fn query(args: &Args) -> anyhow::Result<Answers> {
 
 fn print(args: &Args) -> anyhow::Result<ExitCode> {
     let answers = query(args);
-    if args.metrics {
-        write!(io::stdout(), "{}", metrics::up(&args.addr, answers.is_ok()))?;
-    }
-    let Answers { report, details } = answers?;
-    let text = if args.json {
+    // A scraper needs the `biglock_up` sample even if the command fails.
+    let up = args
+        .metrics
+        .then(|| metrics::up(&args.addr, answers.is_ok()));
+    let text = answers.and_then(|answers| format(args, answers));
+    print_report(|out| {
+        out.write_all(up.unwrap_or_default().as_bytes())?;
+        text.iter().try_for_each(|text| writeln!(out, "{text}"))
+    })?;
+    text.map(|_| ExitCode::SUCCESS)
+}
+
+/// Formats the answers as the flags request, without a final newline.
+fn format(args: &Args, Answers { report, details }: Answers) -> anyhow::Result<String> {
+    Ok(if args.json {
         serde_json::to_string_pretty(&Json::of(&report, details.as_ref()))?
     } else if args.metrics {
         let details = details.with_context(|| {
@@ -157,9 +168,7 @@ fn print(args: &Args) -> anyhow::Result<ExitCode> {
         metrics::page(&report, &details)?.trim_end().into()
     } else {
         page(&report, details.as_ref())
-    };
-    writeln!(io::stdout(), "{text}")?;
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// Formats the node's ID with its cluster's members, for example `1 of 1, 2, 3`.

@@ -95,6 +95,31 @@ fn a_node_that_is_stopped_with_lost_files_says_so_last() {
     }
 }
 
+#[test]
+#[cfg(target_os = "linux")]
+fn a_warning_that_forbids_a_restart_says_how_to_raise_the_limit_without_one() {
+    use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+    let mut cluster = Cluster::start(1);
+    cluster.run(&["put", "a", ""]).succeeded();
+    cluster.run(&["snapshot"]).succeeded();
+    fs::remove_file(newest_file(&cluster.data(1), "snapshot-")).expect("a file");
+    await_status(&[&cluster.addresses[0]], "do not restart this node");
+    let pid = Pid::from_raw(cluster.nodes[0].id().cast_signed());
+    let usual = getrlimit(Resource::Nofile);
+    // The standard streams use up this limit. With 0, `poll` would fail too.
+    let current = Some(3);
+    prlimit(pid, Resource::Nofile, Rlimit { current, ..usual }).expect("a child");
+    cluster.run(&["put", "b", ""]).succeeded();
+    cluster.nodes[0].error_line(&["has failed", "Do not stop or restart", "`prlimit`"]);
+
+    prlimit(pid, Resource::Nofile, usual).expect("a child");
+    cluster.run(&["snapshot"]).succeeded();
+    cluster.nodes[0].error_line(&["complete again"]);
+    cluster.nodes.clear();
+    cluster.nodes.push(cluster.node(1, 1, &["--require-data"]));
+    cluster.expect(&["list"], "a\nb\n");
+}
+
 /// Harms the latest file with this prefix on all members, saves the data with a write and a
 /// requested snapshot, and kills them all.
 fn assert_a_snapshot_saves_the_data(prefix: &str, harm: fn(&Path)) {

@@ -13,7 +13,7 @@ use indicatif::DecimalBytes;
 use serde_json::json;
 
 use super::cluster::Cluster;
-use super::output::note;
+use crate::output::{note, print_line};
 use crate::progress::Progress;
 use crate::value_parsers;
 
@@ -63,7 +63,7 @@ pub fn backup(args: &Backup) -> anyhow::Result<ExitCode> {
         // Ignore a failure to print the summary. The backup is complete, but a script would discard
         // it if the exit status reported an error.
         let _ = writeln!(io::stderr(), "{result}");
-    } else if let Err(why) = writeln!(io::stdout(), "{result}") {
+    } else if let Err(why) = print_line(result) {
         bail!("the backup {file} is complete, but the result cannot be printed: {why}");
     }
     Ok(ExitCode::SUCCESS)

@@ -12,8 +12,8 @@ use biglock_udp::{
     query_details_with_keys,
 };
 
-use super::output::note;
 use crate::errors::ExitCodes;
+use crate::output::note;
 use crate::shell;
 use crate::value_parsers::{self, Server, Servers};
 

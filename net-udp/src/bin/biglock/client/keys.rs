@@ -11,8 +11,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::cluster::Cluster;
-use super::output::print_json;
 use crate::errors::{Negative, report_success, with_effect};
+use crate::output::{print_json, print_report};
 
 /// Set the value of a key.
 #[derive(Debug, clap::Args)]
@@ -188,8 +188,7 @@ pub fn get(args: &Get) -> anyhow::Result<ExitCode> {
     if cluster.json {
         print_value(key, None, value.as_deref())?;
     } else if let Some(value) = &value {
-        io::stdout().write_all(value)?;
-        writeln!(io::stdout())?;
+        print_report(|out| out.write_all(value).and_then(|()| writeln!(out)))?;
     }
     match value {
         Some(_) => Ok(ExitCode::SUCCESS),

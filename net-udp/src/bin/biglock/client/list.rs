@@ -1,6 +1,6 @@
 //! `biglock list`: prints the keys with a given prefix, fetching them one page at a time.
 
-use std::io::{self, BufWriter, Write};
+use std::io::Write;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
@@ -8,7 +8,7 @@ use anyhow::Context;
 use serde_json::json;
 
 use super::cluster::Cluster;
-use super::output::note;
+use crate::output::{note, print_report};
 use crate::{dashes, shell};
 
 /// The maximum number of keys to fetch per request.
@@ -40,18 +40,18 @@ pub fn list(args: &List) -> anyhow::Result<ExitCode> {
     let prefix = args.prefix.as_deref().unwrap_or_default();
     let mut after = args.after.clone();
     let mut left = args.limit.map_or(usize::MAX, NonZeroUsize::get);
-    let mut out = BufWriter::new(io::stdout().lock());
     loop {
         let page = client.keys(prefix, after.as_deref(), left.min(PAGE));
         let page = page.context("cannot list the keys")?;
-        for key in &page.keys {
-            if args.cluster.json {
-                writeln!(out, "{}", json!({ "key": key }))?
-            } else {
-                writeln!(out, "{key}")?
-            }
-        }
-        out.flush()?;
+        print_report(|out| {
+            page.keys.iter().try_for_each(|key| {
+                if args.cluster.json {
+                    writeln!(out, "{}", json!({ "key": key }))
+                } else {
+                    writeln!(out, "{key}")
+                }
+            })
+        })?;
         left = left.saturating_sub(page.keys.len());
         match page.next_after() {
             Some(last) if left > 0 => after = Some(last.into()),

@@ -3,7 +3,6 @@
 mod progress;
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,8 +16,8 @@ use comfy_table::{Table, presets};
 use serde_json::json;
 
 use super::cluster::Cluster;
-use super::output::{note, or_force, print_json};
 use crate::errors::{self, TooLate, report_success, with_effect};
+use crate::output::{note, or_force, print_json, print_line};
 use crate::value_parsers::{self, Peer};
 use crate::{shell, this_machine};
 
@@ -139,8 +138,7 @@ fn print((members, leader): List, in_json: bool) -> anyhow::Result<()> {
         let address = member.address.map_or("unknown".into(), |a| a.to_string());
         table.add_row([id.to_string(), address, role.into()]);
     }
-    writeln!(io::stdout(), "{}", table.trim_fmt())?;
-    Ok(())
+    Ok(print_line(table.trim_fmt())?)
 }
 
 /// Removes a member, or prints a note if `id` is not one. Membership is checked first, because

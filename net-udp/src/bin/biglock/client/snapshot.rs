@@ -1,6 +1,5 @@
 //! `biglock snapshot`: asks one node, or every listed node, to take a snapshot now.
 
-use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -10,8 +9,8 @@ use serde_json::json;
 
 use super::cluster::Cluster;
 use super::members::pause;
-use super::output::{note, print_json};
 use crate::errors::{self, TooLate};
+use crate::output::{note, print_line};
 use crate::value_parsers::{self, Server};
 
 /// Take a snapshot of a node's state now, so that it can compact its log.
@@ -39,7 +38,7 @@ pub fn snapshot(args: &Snapshot) -> anyhow::Result<ExitCode> {
         None => cluster.servers().into_iter().map(number).collect(),
     };
     // Continue after a failure, so that the other nodes take their snapshots even if one is down.
-    let mut failed = None;
+    let (mut lines, mut failed) = (Vec::new(), None);
     for node in nodes {
         let taken = node.and_then(|id| {
             let last = take(cluster, client.client(), id).map(|last| (id, last));
@@ -55,12 +54,14 @@ pub fn snapshot(args: &Snapshot) -> anyhow::Result<ExitCode> {
             }
         };
         let (index, term) = (last.index, last.term);
-        let printed = if args.cluster.json {
-            print_json(&json!({ "node": id, "index": index, "term": term }))
+        lines.push(if args.cluster.json {
+            json!({ "node": id, "index": index, "term": term }).to_string()
         } else {
-            writeln!(io::stdout(), "node {id}: to entry {index} of {term}").map_err(Into::into)
-        };
-        printed.with_context(|| format!("cannot print that node {id} has taken its snapshot"))?;
+            format!("node {id}: to entry {index} of {term}")
+        });
+    }
+    if !lines.is_empty() {
+        print_line(lines.join("\n")).context("cannot print which nodes have taken a snapshot")?;
     }
     failed.map_or(Ok(ExitCode::SUCCESS), Err)
 }

@@ -1,6 +1,5 @@
 //! `biglock transfer`: transfers leadership to a given node.
 
-use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -10,8 +9,8 @@ use biglock_udp::codec::Refused;
 use serde_json::json;
 
 use super::cluster::Cluster;
-use super::output::{or_force, print_json};
 use crate::errors::report_success;
+use crate::output::{or_force, print_json, print_line};
 use crate::value_parsers;
 
 /// Transfer leadership to another node.
@@ -50,7 +49,7 @@ pub fn transfer(args: &Transfer) -> anyhow::Result<ExitCode> {
         if args.cluster.json {
             print_json(&json!({ "leader": to }))
         } else {
-            Ok(writeln!(io::stdout(), "{to} leads")?)
+            Ok(print_line(format_args!("{to} leads"))?)
         }
     })
 }

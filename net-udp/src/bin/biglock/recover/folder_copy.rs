@@ -1,12 +1,15 @@
 //! Copies the data directory of a stopped node, so that recovery never modifies the original.
 
+use std::ffi::OsString;
 use std::fs::{File, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 
+use crate::errors;
 use crate::new_folder::{self, LOCK, NewFolder};
+use crate::output::note;
 
 /// The file with a data directory's random ID. It is not copied, so that the copy gets a new ID.
 const IDENTITY: &str = "identity.biglock";
@@ -19,7 +22,47 @@ const SECTOR: u64 = 4096;
 pub struct Source {
     folder: PathBuf,
     files: Vec<(PathBuf, Locked)>,
+    /// See [`Listing::lost_logs`].
+    lost_logs: Vec<OsString>,
     _lock: Option<Locked>,
+}
+
+/// The data files of a directory.
+#[derive(Default)]
+struct Listing {
+    with_data: Vec<OsString>,
+    /// The log files that are empty or cannot be examined. The copy gets empty files with these
+    /// names, because a name may be the only evidence that the log has lost writes.
+    lost_logs: Vec<OsString>,
+    /// Why files cannot be examined.
+    failures: Vec<anyhow::Error>,
+}
+
+impl Listing {
+    fn of(folder: &Path, mut names: Vec<OsString>) -> Listing {
+        let mut listing = Listing::default();
+        names.retain(|name| name != IDENTITY && new_folder::is_data_file(name));
+        for name in names {
+            let path = folder.join(&name);
+            match path.metadata().with_context(|| cannot_read(&path)) {
+                Ok(file) if !file.is_file() => continue,
+                Ok(file) if file.len() > 0 => {
+                    listing.with_data.push(name);
+                    continue;
+                }
+                Ok(_) => {}
+                Err(why) => listing.failures.push(why),
+            }
+            if name.to_string_lossy().starts_with("log-") {
+                listing.lost_logs.push(name);
+            }
+        }
+        listing
+    }
+}
+
+fn cannot_read(path: &Path) -> String {
+    format!("cannot read {}", path.display())
 }
 
 /// A file with a shared lock.
@@ -37,21 +80,28 @@ impl Source {
     /// Opens and locks the data files in `folder`, without modifying anything.
     ///
     /// # Errors
-    /// If the directory has no data files, or a running node is using it.
+    /// If the directory has no data files that can be examined, or a running node is using it.
     pub fn open(folder: &Path) -> anyhow::Result<Source> {
-        let cannot = |path: &Path| format!("cannot read {}", path.display());
-        let mut names = new_folder::names(folder).with_context(|| cannot(folder))?;
+        let names = new_folder::names(folder).with_context(|| cannot_read(folder))?;
         new_folder::refuse_unfinished(folder)?;
         let has_lock = names.iter().any(|name| name == LOCK);
-        names.retain(|name| name != IDENTITY && new_folder::has_data(folder, name));
+        let listing = Listing::of(folder, names);
+        for failure in &listing.failures {
+            let why = errors::with_causes(failure);
+            ensure!(
+                !listing.with_data.is_empty(),
+                "{why} (check the disk, and that this user may enter the directory)"
+            );
+            note(format_args!("{why}; treating that file as lost"));
+        }
         ensure!(
-            !names.is_empty(),
+            !listing.with_data.is_empty() || !listing.lost_logs.is_empty(),
             "{} is empty: specify a node's data directory",
             folder.display()
         );
         let open = |name: &Path| {
             let path = folder.join(name);
-            let file = File::open(&path).with_context(|| cannot(&path))?;
+            let file = File::open(&path).with_context(|| cannot_read(&path))?;
             match file.try_lock_shared() {
                 Ok(()) => Ok(Locked(file)),
                 Err(TryLockError::WouldBlock) => {
@@ -62,12 +112,13 @@ impl Source {
                 }
             }
         };
-        let files = names.into_iter().map(PathBuf::from);
+        let files = listing.with_data.into_iter().map(PathBuf::from);
         let files = files.map(|name| open(&name).map(|file| (name, file)));
         Ok(Source {
             folder: folder.into(),
             _lock: has_lock.then(|| open(LOCK.as_ref())).transpose()?,
             files: files.collect::<anyhow::Result<_>>()?,
+            lost_logs: listing.lost_logs,
         })
     }
 
@@ -86,6 +137,10 @@ impl Source {
             });
             let (from, to) = (self.folder.join(&name), to.path().display());
             copied.with_context(|| format!("cannot copy {} to {to}", from.display()))?;
+        }
+        for name in &self.lost_logs {
+            let created = to.create(name.as_ref());
+            created.with_context(|| format!("cannot write to {}", to.path().display()))?;
         }
         Ok(unreadable)
     }

@@ -1,0 +1,74 @@
+//! Data directories that the user may not write to or look into.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+use crate::cluster::Cluster;
+use crate::process::{Program, biglock};
+
+/// A directory with restricted permissions. They are restored on drop, so that it can be deleted.
+struct Restricted(PathBuf);
+
+impl Restricted {
+    /// If the tests run as root, also makes the programs that this thread starts obey permissions.
+    fn to(mode: u32, folder: PathBuf) -> Restricted {
+        #[cfg(target_os = "linux")]
+        if rustix::process::geteuid().is_root() {
+            use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
+            for capability in [CapabilitySet::DAC_OVERRIDE, CapabilitySet::DAC_READ_SEARCH] {
+                remove_capability_from_bounding_set(capability).expect("root may drop it");
+            }
+        }
+        fs::set_permissions(&folder, Permissions::from_mode(mode)).expect("a directory");
+        Restricted(folder)
+    }
+}
+
+impl Drop for Restricted {
+    fn drop(&mut self) {
+        let _ = fs::set_permissions(&self.0, Permissions::from_mode(0o700));
+    }
+}
+
+/// A sole member that was stopped after a write, with nothing left to repair at its next start.
+fn stopped_node() -> Cluster {
+    let mut cluster = Cluster::start(1);
+    cluster.expect(&["put", "a", "1"], "");
+    cluster.expect(&["put", "b", "2"], "");
+    let node = cluster.nodes.remove(0);
+    node.signal(biglock_launcher::Signal::TERM);
+    let ended = node.ended();
+    ended.succeeded();
+    assert!(!ended.stderr.contains("permission"), "{ended:?}");
+    cluster
+}
+
+#[test]
+fn a_node_that_cannot_create_files_warns_at_its_start_and_names_the_remedy_at_its_exit() {
+    let mut cluster = stopped_node();
+    let _restricted = Restricted::to(0o500, cluster.data(1));
+    cluster.nodes.push(cluster.node(1, 1, &["--require-data"]));
+    let (path, remedy) = (cluster.data(1).display().to_string(), "`chown`");
+    cluster.nodes[0].error_line(&["can't create files in", &path, remedy]);
+    cluster.expect(&["get", "a"], "1\n");
+
+    let servers = format!("--servers={}", cluster.servers(1));
+    let _snapshot = Program::start(&mut biglock(&["snapshot", &servers]));
+    let ended = cluster.nodes.remove(0).ended();
+    ended.failed_with(&["a write failed", remedy]);
+    assert!(!ended.stderr.contains("the disk has room"), "{ended:?}");
+}
+
+#[test]
+fn recover_does_not_call_a_directory_empty_if_it_cannot_examine_the_files() {
+    let cluster = stopped_node();
+    let _restricted = Restricted::to(0o600, cluster.data(1));
+    for flags in [&[][..], &["--salvage"]] {
+        let mut command = biglock(&["recover", "--id=1", "--data"]);
+        command.arg(cluster.data(1)).args(flags);
+        let ended = Program::start(command.arg("--into").arg(cluster.data(2))).ended();
+        ended.failed_with(&["Permission denied", "may enter the directory"]);
+        assert!(!ended.stderr.contains("is empty"), "{ended:?}");
+    }
+}
