@@ -70,6 +70,20 @@ impl Entry {
 }
 
 impl Payload {
+    /// Whether this takes effect as soon as it is appended, as the members and the registry do. The
+    /// protocol looks at no other payload until it is applied.
+    #[cfg_attr(not(debug_assertions), inline)]
+    pub(crate) fn is_setting(&self) -> bool {
+        // There is no wildcard, so that a new kind of payload must be classified here.
+        match self {
+            Payload::Members(_) | Payload::Registry(_) => true,
+            Payload::Noop
+            | Payload::Command(_)
+            | Payload::Session(_)
+            | Payload::StateVersion(_) => false,
+        }
+    }
+
     /// The length of the command, in bytes. Zero if there is none.
     pub fn command_len(&self) -> usize {
         match self {

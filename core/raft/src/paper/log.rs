@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use biglock_base::Time;
 
-use crate::{Entries, Entry, Position, Term};
+use crate::{Entries, Entry, Payload, Position, Term};
 
 /// The part of a node's log that is in memory. It excludes compacted entries.
 #[derive(Clone, Debug, Default)]
@@ -227,6 +227,12 @@ impl Log {
             first > self.before.index,
             "entry {first} is no longer in memory"
         );
+        let run = self.run_of(first).map(|run| &self.runs[run]);
+        // Usually the entries are in one run that fits as a whole, so their sizes do not matter.
+        let last = last.min(self.last.index);
+        if let Some(run) = run.filter(|run| last <= run.last() && run.bytes <= bytes) {
+            return run.entries.part(run.before(first)..run.before(last + 1));
+        }
         let mut left = bytes;
         let mut count = 0;
         for (_, entry) in self.iter_from(first).take_while(|(i, _)| *i <= last) {
@@ -237,7 +243,6 @@ impl Log {
             left = left.saturating_sub(size);
             count += 1;
         }
-        let run = self.run_of(first).map(|run| &self.runs[run]);
         match run.map(|run| (run, run.before(first))) {
             Some((run, from)) if from + count <= run.entries.len() => {
                 run.entries.part(from..from + count)
@@ -270,6 +275,20 @@ impl Log {
             let from = run.before(first);
             (run.first + from as u64..).zip(&run.entries[from..])
         })
+    }
+
+    /// Calls `found` for each entry from index `first` on that sets the members or the registry.
+    pub(crate) fn for_each_setting(&self, first: u64, mut found: impl FnMut(u64, &Payload)) {
+        let mut visit = |(index, entry): (u64, &Entry)| {
+            if entry.payload.is_setting() {
+                found(index, &entry.payload);
+            }
+        };
+        // A leader calls this after each proposal, so handle the last entry without a search.
+        match self.runs.back().and_then(|run| run.entries.last()) {
+            Some(entry) if first == self.last.index => visit((first, entry)),
+            _ => self.iter_from(first).for_each(visit),
+        }
     }
 
     /// The position of the last known entry whose term is at most `term`.
@@ -328,11 +347,17 @@ impl Log {
             return entries.iter().for_each(|entry| self.push(entry.clone()));
         }
         let Position { mut term, index } = self.last();
+        let mut bytes = 0;
         for entry in &entries {
-            self.bytes += check(term, entry);
+            bytes += check(term, entry);
             term = entry.term;
         }
-        self.runs.push_back(Run::new(index + 1, entries));
+        self.bytes += bytes;
+        self.runs.push_back(Run {
+            first: index + 1,
+            entries,
+            bytes,
+        });
         self.last = self.find_last();
     }
 
@@ -451,7 +476,6 @@ impl FromIterator<Entry> for Log {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Payload;
 
     /// Entries of growing size, in runs of several lengths.
     fn log() -> Log {
@@ -482,5 +506,48 @@ mod tests {
             }
         }
         assert_eq!(log.bytes_until(u64::MAX - 1), log.bytes());
+    }
+
+    #[test]
+    fn the_settings_are_found_from_any_index() {
+        let members = Payload::Members(crate::Members::default());
+        let registry = Payload::Registry(Box::new(crate::Registry {
+            cluster: crate::ClusterId(1),
+            folders: Default::default(),
+        }));
+        let mut log = log();
+        for payload in [&members, &Payload::Noop, &registry] {
+            log.push(Entry {
+                term: Term(1),
+                time: Time::ZERO,
+                payload: payload.clone(),
+            });
+        }
+        let settings = [(31, members), (33, registry)];
+        for last in (30..=33).rev() {
+            log.truncate_from(last + 1);
+            for first in 0..=35 {
+                let mut found = Vec::new();
+                log.for_each_setting(first, |index, payload| found.push((index, payload.clone())));
+                let expected = settings.iter().filter(|(i, _)| (first..=last).contains(i));
+                assert!(found.iter().eq(expected), "[{first}, {last}]: {found:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn any_part_of_the_log_is_shared_as_far_as_it_fits() {
+        let log = log();
+        for (first, last) in (4..=32).flat_map(|first| (0..=32).map(move |last| (first, last))) {
+            for bytes in (0..1500).step_by(7).chain([usize::MAX]) {
+                let part = log.iter().filter(|(i, _)| (first..=last).contains(i));
+                let mut part: Vec<Entry> = part.map(|(_, entry)| entry.clone()).collect();
+                while part.len() > 1 && size(&part) > bytes {
+                    part.pop();
+                }
+                let shared = log.share_until(first, last, bytes);
+                assert_eq!(*shared, *part, "[{first}, {last}] in {bytes} bytes");
+            }
+        }
     }
 }

@@ -269,10 +269,7 @@ impl Raft {
             index <= self.commit,
             "only committed entries may be applied (5.3): {index} is not committed"
         );
-        let new = self.log.iter_from(self.applied + 1);
-        for (_, entry) in new.take_while(|(i, _)| *i <= index) {
-            self.unapplied -= entry.size();
-        }
+        self.unapplied -= self.log.bytes_between(self.applied, index);
         self.applied = self.applied.max(index);
     }
 
@@ -386,10 +383,9 @@ impl Raft {
 
     /// Updates the membership and the count of unapplied bytes for the new entries from `first` on.
     pub(crate) fn track_entries(&mut self, first: u64) {
-        for (index, entry) in self.log.iter_from(first) {
-            self.membership.add_entry(index, &entry.payload);
-            self.unapplied += entry.size();
-        }
+        let (log, membership) = (&self.log, &mut self.membership);
+        log.for_each_setting(first, |index, payload| membership.add_entry(index, payload));
+        self.unapplied += log.bytes_between(first.saturating_sub(1), log.last().index);
     }
 
     /// Removes the entry at `index` and all that follow it: "if an existing entry conflicts with a
