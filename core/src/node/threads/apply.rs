@@ -7,7 +7,7 @@ use crate::lock::{Section, WaitState, catch_panic};
 use crate::node::{Applier, ApplyResult, Job, NodeState, Stopped, WaiterKind};
 
 /// A batch of commands ends early once its replies reach this size. This bounds memory use, because
-/// replies are kept until the batch ends, even in a log replay where nobody waits for them.
+/// replies are kept until the batch ends if a proposal or a bookmark may need any of them.
 const MAX_REPLY_BYTES: usize = 4 << 20;
 
 impl NodeThreads {

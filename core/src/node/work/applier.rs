@@ -40,6 +40,8 @@ pub struct Applier<M = Box<dyn StateMachine>> {
     pub(crate) unopened: Option<u64>,
     /// The index of the entry being applied, for the error message if the state machine panics.
     pub(crate) applying: Option<u64>,
+    /// True if no proposal waits for the entries of the next job, as on a follower.
+    pub(crate) is_unawaited: bool,
 }
 
 /// A unit of work for the state machine, to be run without the lock.
@@ -103,6 +105,7 @@ impl<M: StateMachine> Applier<M> {
             watch: None,
             unopened: None,
             applying: None,
+            is_unawaited: false,
         }
     }
 
@@ -167,11 +170,14 @@ impl<M: StateMachine> Applier<M> {
 
     /// Runs one job. If it fails, the state may be partly updated, so no further job may be run.
     pub fn run(&mut self, _: &Outside, job: Job) -> ApplyResult {
+        // The caller may read any reply, as the simulator does to compare the nodes.
+        self.is_unawaited = false;
         self.run_with(job, usize::MAX, &mut || ())
     }
 
     /// Like `run`, but calls `on_return` after each entry. A batch ends early once its replies
-    /// total `max_reply_bytes`, and leaves the remaining entries to the next job.
+    /// total `max_reply_bytes`, and leaves the remaining entries to the next job. A reply that
+    /// nobody needs may be replaced by [`Reply::Nothing`].
     pub(crate) fn run_with(
         &mut self,
         job: Job,
@@ -213,12 +219,16 @@ impl<M: StateMachine> Applier<M> {
     ) -> Result<ApplyResult, RestoreError> {
         let mut replies = Vec::with_capacity(entries.len());
         let mut reply_bytes = 0;
+        // Free each unneeded reply at once, so that the allocator reuses its memory for the next.
+        // Only proposals and bookmarks read these replies. A session has cached its own copy.
+        let drops_replies = take(&mut self.is_unawaited) && self.bookmarks.is_none();
         for (index, entry) in (first..).zip(entries) {
             self.applying = Some(index);
             let reply = self.apply(index, entry)?;
             if let Reply::Command(bytes) | Reply::Session(SessionReply::Done(bytes)) = &reply {
                 reply_bytes += bytes.len();
             }
+            let reply = if drops_replies { Reply::Nothing } else { reply };
             replies.push((entry.term, reply));
             on_return();
             if reply_bytes >= max_reply_bytes {
@@ -239,21 +249,23 @@ impl<M: StateMachine> Applier<M> {
 
     fn apply(&mut self, index: u64, entry: &Entry) -> Result<Reply, RestoreError> {
         let (at, mut failure) = (Applied::at(index, entry.time), None);
+        let (machine, watch) = (&mut self.machine, &mut self.watch);
+        let failed = |why: BoxError| {
+            let source = why.into();
+            RestoreError::of(StateMachineError::Apply { index, source })
+        };
+        // A plain command needs no sessions, and this shortcut saves several copies of its reply.
+        if let Payload::Command(command) = &entry.payload {
+            let reply = run_command(machine, watch, at, command);
+            return reply.map(Reply::Command).map_err(failed);
+        }
         let reply = apply_entry(&mut self.sessions, index, entry, |command| {
-            let mut apply = || self.machine.try_apply(at, command);
-            let reply = match &mut self.watch {
-                Some(watch) => watch.apply(index, apply),
-                None => apply(),
-            };
-            reply.unwrap_or_else(|why| {
-                failure = Some(why.into());
+            run_command(machine, watch, at, command).unwrap_or_else(|why| {
+                failure = Some(why);
                 Bytes::new()
             })
         });
-        match failure {
-            Some(source) => Err(RestoreError::of(StateMachineError::Apply { index, source })),
-            None => reply,
-        }
+        failure.map_or(reply, |why| Err(failed(why)))
     }
 
     /// Tells the state machine that the batch ending at `index` is complete. `bookmark` encodes the
@@ -340,6 +352,22 @@ impl<M: StateMachine> Applier<M> {
             bookmarks.whole(last, bookmarks.snapshot_time, sessions)
         })?;
         Ok(ApplyResult::Restored(last.index))
+    }
+}
+
+/// Runs a command on the state machine. This and the functions that it calls are always inlined,
+/// because each level of calls would otherwise copy the reply.
+#[inline(always)]
+fn run_command(
+    machine: &mut impl StateMachine,
+    watch: &mut Option<Box<CommandWatch>>,
+    at: Applied,
+    command: &[u8],
+) -> Result<Bytes, BoxError> {
+    let mut apply = || machine.try_apply(at, command);
+    match watch {
+        Some(watch) => watch.apply(at.index, apply),
+        None => apply(),
     }
 }
 

@@ -34,6 +34,7 @@ impl CommandWatch {
     ///
     /// # Errors
     /// If `apply` fails, or if a changed command type makes it skip a command that ran before.
+    #[inline(always)]
     pub(super) fn apply(
         &mut self,
         index: u64,

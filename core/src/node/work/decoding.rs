@@ -36,6 +36,7 @@ impl Run {
 
     /// Calls `apply` with this context set for the thread. Returns its result, and the decoding
     /// outcome if the state machine reported one.
+    #[inline(always)]
     pub(super) fn apply<R>(self, apply: impl FnOnce() -> R) -> (R, Option<Decoding>) {
         RUN.set(Some(self));
         let result = apply();

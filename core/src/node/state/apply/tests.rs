@@ -1,11 +1,13 @@
 //! When a pause begins, and which entries do not wait for its end.
 
+mod replies;
+
 use std::sync::{Arc, OnceLock};
 
 use super::*;
 use crate::lock::{Observer, Step};
-use crate::node::Responder;
 use crate::node::handle::start::APPLY_PAUSE;
+use crate::node::{Reply, Responder};
 use crate::raft::{Body, HeartbeatRound, Payload, Raft, StepContext, Term, VoteResult};
 use crate::{
     Clock, Config, Entry, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside, Stored,
@@ -15,10 +17,16 @@ use crate::{
 struct Follower {
     state: NodeState,
     now: Time,
+    /// The replies that the apply thread has kept until the end of their batch.
+    replies: Vec<Reply>,
 }
 
 impl Follower {
     fn new(max_unapplied: usize) -> Follower {
+        Follower::with_machine(max_unapplied, Box::new(()))
+    }
+
+    fn with_machine(max_unapplied: usize, machine: Box<dyn StateMachine>) -> Follower {
         let mut settings = Config::new(1, [1, 2, 3]).validate().unwrap();
         settings.pre_vote = false;
         settings.max_unapplied = max_unapplied;
@@ -26,11 +34,14 @@ impl Follower {
         stored.hard_state.term.0 = 1;
         let now = Time::ZERO;
         let raft = Raft::new(StepContext { now, random: 0 }, settings, stored);
-        let (storage, machine) = (Box::new(MemoryStorage::new()), Box::new(()));
-        let mut state = NodeState::new(raft, storage, machine, 0);
+        let mut state = NodeState::new(raft, Box::new(MemoryStorage::new()), machine, 0);
         state.run_user_code_apart(true);
         state.allow_apply_pauses(APPLY_PAUSE);
-        Follower { state, now }
+        Follower {
+            state,
+            now,
+            replies: Vec::new(),
+        }
     }
 
     /// A follower whose third entry waits for the end of a pause.
@@ -91,7 +102,11 @@ impl Follower {
         state.end_apply_pause(now);
         while state.has_job() {
             let (mut applier, job) = state.take_job().unwrap();
-            let done = applier.run(&Outside::claim("apply"), job);
+            let done = applier.run_with(job, usize::MAX, &mut || ());
+            if let ApplyResult::Applied { replies, .. } = &done {
+                self.replies
+                    .extend(replies.iter().map(|(_, reply)| reply.clone()));
+            }
             state.finish_job(now, applier, done);
         }
         state.raft.applied()
