@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 use crate::storage::descriptor_limit::explain;
+use crate::storage::write_access;
 use crate::{ReadError, StorageError};
 
 /// An error while taking, saving or restoring a backup.
@@ -27,7 +28,7 @@ pub enum BackupError {
     #[error("cannot read the backup: {0}")]
     Input(#[source] io::Error),
     /// The file exists already, or cannot be written.
-    #[error("cannot write {}: {}", path.display(), explain(.source))]
+    #[error("cannot write {}: {}", path.display(), write_access::explain(.source))]
     Output {
         /// The file.
         path: PathBuf,

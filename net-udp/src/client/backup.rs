@@ -140,8 +140,8 @@ impl Attempts {
         let failure = self.failure?;
         Some(match self.vanished.first() {
             Some(&node) if is_read_timeout(&failure) => {
-                let why = "it stopped answering after the request, and the other nodes cannot \
-                           reach a leader: if it has exited, its log names the cause";
+                let why = "it stopped answering after the request, and a read on another node \
+                           timed out: if it has exited, its log names the cause";
                 let why = why.into();
                 ClientError::Backup { node, why }
             }

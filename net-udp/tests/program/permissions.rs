@@ -1,11 +1,11 @@
-//! Data directories that the user may not write to or look into.
+//! Directories that the user may not write to or look into.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use crate::cluster::Cluster;
-use crate::process::{Program, biglock};
+use crate::process::{Program, biglock, run};
 
 /// A directory with restricted permissions. They are restored on drop, so that it can be deleted.
 struct Restricted(PathBuf);
@@ -70,5 +70,24 @@ fn recover_does_not_call_a_directory_empty_if_it_cannot_examine_the_files() {
         let ended = Program::start(command.arg("--into").arg(cluster.data(2))).ended();
         ended.failed_with(&["Permission denied", "may enter the directory"]);
         assert!(!ended.stderr.contains("is empty"), "{ended:?}");
+    }
+}
+
+#[test]
+fn commands_that_cannot_write_their_result_name_the_remedy() {
+    let cluster = Cluster::start(1);
+    let path = |name| cluster.folder.path().join(name).display().to_string();
+    let [backup, folder, inside] = ["backup", "restricted", "restricted/new"].map(path);
+    cluster.run(&["backup", &backup]).succeeded();
+    fs::create_dir(&folder).expect("a directory");
+    let _restricted = Restricted::to(0o500, folder.clone().into());
+    let restore = |into| run(&["restore", &backup, "--id=1", "--into", into]);
+    for ended in [
+        cluster.run(&["backup", &inside]),
+        restore(&inside),
+        restore(&folder),
+    ] {
+        ended.failed_with(&["cannot write", "`chown`"]);
+        assert_eq!(ended.stderr.matches("os error").count(), 1, "{ended:?}");
     }
 }

@@ -6,8 +6,9 @@ use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
 use std::path::{self, Path, PathBuf};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use biglock::disk_parts::{COMMAND_NOTES, UNFINISHED, unfinished_message};
+use biglock::storage::write_access;
 use biglock::{NodeId, Term};
 
 use crate::{errors, shell, value_parsers};
@@ -31,8 +32,8 @@ impl NewFolder {
     /// not hold a node's data, but may contain unrelated entries such as `lost+found`.
     pub fn begin(path: &Path) -> anyhow::Result<NewFolder> {
         value_parsers::check_path("into", path)?;
-        let cannot = || format!("cannot write to {}", path.display());
-        let whole = path::absolute(path).with_context(cannot)?;
+        let cannot = cannot_write(path);
+        let whole = path::absolute(path).map_err(&cannot)?;
         let missing = (whole.ancestors()).take_while(|path| path.symlink_metadata().is_err());
         let mut folder = NewFolder {
             created: missing.map(Into::into).collect(),
@@ -45,7 +46,7 @@ impl NewFolder {
         private
             .recursive(true)
             .create(&folder.path)
-            .with_context(cannot)?;
+            .map_err(&cannot)?;
         refuse_unfinished(path)?;
         // Check before `claim` too, so that a mistyped path puts no marker in a node's directory.
         list_unused(path)?;
@@ -54,10 +55,10 @@ impl NewFolder {
             match sync(above) {
                 // Like a node, this command needs no permission to list the parent.
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
-                synced => synced.with_context(cannot)?,
+                synced => synced.map_err(&cannot)?,
             }
         }
-        sync(folder.path()).with_context(cannot)?;
+        sync(folder.path()).map_err(&cannot)?;
         Ok(folder)
     }
 
@@ -65,7 +66,7 @@ impl NewFolder {
     /// commands out, so all data files that appear later belong to this command.
     fn claim(&mut self) -> anyhow::Result<()> {
         self.create(UNFINISHED.as_ref())
-            .with_context(|| format!("cannot write to {}", self.path.display()))?;
+            .map_err(cannot_write(&self.path))?;
         let found = list_unused(&self.path)
             .inspect_err(|_| drop(fs::remove_file(self.path.join(UNFINISHED))))?;
         self.found = Some(found);
@@ -92,7 +93,7 @@ impl NewFolder {
     pub fn complete(mut self) -> anyhow::Result<()> {
         sync(&self.path)
             .and_then(|()| fs::remove_file(self.path.join(UNFINISHED)))
-            .with_context(|| format!("cannot write to {}", self.path.display()))?;
+            .map_err(cannot_write(&self.path))?;
         // A node may start from now on, so not even a failure may delete the files.
         (self.found, self.created) = (None, Vec::new());
         let what = format!("{} was filled, but may not be durable", self.path.display());
@@ -118,13 +119,24 @@ impl Drop for NewFolder {
     }
 }
 
+/// The error for a failed write to the new directory.
+pub fn cannot_write(folder: &Path) -> impl Fn(io::Error) -> anyhow::Error {
+    move |why| {
+        anyhow!(
+            "cannot write to {}: {}",
+            folder.display(),
+            write_access::explain(why)
+        )
+    }
+}
+
 /// Lists a directory's entries. Fails if the directory has a node's data, or a node is using it.
 fn list_unused(folder: &Path) -> anyhow::Result<Vec<OsString>> {
     // A starting node takes the lock, looks for the marker, and only then writes its first data.
     let is_locked = File::open(folder.join(LOCK))
         .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)));
     let path = folder.display();
-    let found = names(folder).with_context(|| format!("cannot write to {path}"))?;
+    let found = names(folder).map_err(cannot_write(folder))?;
     if let Some(name) = found.iter().find(|name| has_data(folder, name)) {
         let name = name.display();
         bail!("{path} is not empty, it contains a node's file {name}: choose a new directory");

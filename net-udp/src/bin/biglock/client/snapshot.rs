@@ -1,5 +1,6 @@
 //! `biglock snapshot`: asks one node, or every listed node, to take a snapshot now.
 
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -10,7 +11,7 @@ use serde_json::json;
 use super::cluster::Cluster;
 use super::members::pause;
 use crate::errors::{self, TooLate};
-use crate::output::{note, print_line};
+use crate::output::{note, print_report};
 use crate::value_parsers::{self, Server};
 
 /// Take a snapshot of a node's state now, so that it can compact its log.
@@ -59,11 +60,19 @@ pub fn snapshot(args: &Snapshot) -> anyhow::Result<ExitCode> {
         } else {
             format!("node {id}: to entry {index} of {term}")
         });
+        // A person wants to see the progress, but a pipe must get the report in one write.
+        if io::stdout().is_terminal() {
+            print_lines(&mut lines)?;
+        }
     }
-    if !lines.is_empty() {
-        print_line(lines.join("\n")).context("cannot print which nodes have taken a snapshot")?;
-    }
+    print_lines(&mut lines)?;
     failed.map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+/// Prints and removes the `lines`.
+fn print_lines(lines: &mut Vec<String>) -> anyhow::Result<()> {
+    print_report(|out| lines.drain(..).try_for_each(|line| writeln!(out, "{line}")))
+        .context("cannot print which nodes have taken a snapshot")
 }
 
 /// Asks node `id` for a snapshot, and retries while the snapshot is empty. A node that has just

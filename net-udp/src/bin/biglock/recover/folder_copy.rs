@@ -140,7 +140,7 @@ impl Source {
         }
         for name in &self.lost_logs {
             let created = to.create(name.as_ref());
-            created.with_context(|| format!("cannot write to {}", to.path().display()))?;
+            created.map_err(new_folder::cannot_write(to.path()))?;
         }
         Ok(unreadable)
     }
