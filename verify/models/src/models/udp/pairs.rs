@@ -5,14 +5,17 @@
 //! earlier request leaves work for the other threads, which then race with the receiver.
 //!
 //! [`events`] races the transport's own events, such as the end of a DNS lookup, with each other
-//! and with the requests. After every race, [`service`] checks that the node still serves clients.
+//! and with the requests. After every race, [`service`] checks that the node still serves clients,
+//! and [`end`] checks that a single stop ends all threads of the transport.
 
 mod cluster;
 mod events;
+mod reads;
 mod service;
 
 use std::time::Duration;
 
+use biglock::lock::Guarded;
 use biglock::raft::Change;
 use biglock::{NodeId, Outside, SessionReply, SessionRequest, Stopped, Transport, backup};
 use biglock_udp::codec::{self, AnyAsk, ClientReply, Outcome, Refused};
@@ -24,7 +27,7 @@ use self::service::NEW_BACKUP;
 use super::Shared;
 use super::clients::{Client, command, done};
 use super::network::{LONG, Network, bytes};
-use super::process::{CLUSTER, Process, address, answer, asking_for, config};
+use super::process::{CLUSTER, COUNT, Process, address, config};
 use crate::checker;
 use crate::harness::{BarrierLock, Model, Size, Start, Topic};
 use crate::pairs::race::{self, Racer};
@@ -83,6 +86,11 @@ pub(crate) const MODELS: &[Model] = &[
             events::RELOAD,
             events::PERIOD_ENDS,
             events::BACKUP_STARTS,
+            events::MESSAGE_IS_DUE,
+            events::SILENT_PEER,
+            events::REPLY_IS_DUE,
+            reads::AFTER_COMMAND,
+            reads::AT_BARRIER,
             REPLAY,
             NEW_BACKUP,
         ],
@@ -201,8 +209,8 @@ const REQUESTS: &[Request] = &[
         |outcome| matches!(outcome, Outcome::TooLarge { .. })),
     request("new session", |_| AnyAsk::Session(SessionRequest::Open { patience: Duration::MAX }),
         |outcome| matches!(outcome, Outcome::Session(SessionReply::Opened { .. }))),
-    request("read", |_| AnyAsk::Read(asking_for(1)),
-        |outcome| *outcome == Outcome::Value(answer(&asking_for(1)))),
+    request("read", |_| AnyAsk::Read(COUNT.into()),
+        |outcome| matches!(outcome, Outcome::Value(reply) if reply.starts_with(COUNT))),
     request("members", |_| AnyAsk::Members,
         |outcome| matches!(outcome, Outcome::Members { leader: Some(NodeId(1)), .. })),
     request("change", |_| AnyAsk::Change(learner()), is_change),
@@ -533,10 +541,26 @@ fn check_effect(world: &World, process: &Process, ask: &AnyAsk, outcome: &Outcom
     }
 }
 
-/// Stops node and transport, and joins the thread "backup".
+/// Stops the node and the transport, and checks that every thread of the transport ends. The clock
+/// stands still, so loom reports a deadlock if a thread waits for a timeout instead.
 fn end(client: &mut Client) {
     let (process, outside) = (client.net.process(1), &mut Outside::caller());
     process.node.stop(outside, Stopped::Shutdown);
-    process.udp.stop(outside);
-    client.net.peers[0].receiver = None;
+    // If a stop took part in the race, a second one could end a thread that the first has missed.
+    let monitor = process.udp.monitor();
+    let is_stopping = monitor.enter(outside, "read the state", |state| state.digest());
+    if !is_stopping {
+        process.udp.stop(outside);
+    }
+    let peer = &mut client.net.peers[0];
+    let continues = [
+        (peer.sender.take()).map(|sender| sender.turn(outside, Lookup::run)),
+        (peer.checks.take()).map(|checks| checks.turn(outside)),
+        // Dropping the receiver joins the backup thread.
+        (peer.receiver.take()).map(|mut receiver| receiver.turn(outside)),
+    ];
+    assert!(
+        !continues.contains(&Some(true)),
+        "a thread of the transport continues after the stop"
+    );
 }

@@ -34,6 +34,9 @@ pub(super) const CLUSTER: u64 = 7;
 pub(super) const KEY: &str = "the-first-key-of-the-models-00001";
 pub(super) const RECEIVE_BUFFER: usize = 96 << 10;
 
+/// A read query for the number of commands that the state machine has applied.
+pub(super) const COUNT: &[u8] = b"count";
+
 /// The documented maximum size of a command or a reply, in bytes.
 pub(super) const LONGEST: usize = 16 << 20;
 
@@ -190,7 +193,12 @@ impl Process {
         });
         fake.record().random = seed << 8;
         let udp = UdpTransport::over(config, fake.clone(), fake.clone(), fake.clock.clone());
-        let udp = Arc::new(udp.expect("it has random numbers").with_reader(answer));
+        let there = fake.clone();
+        let read = move |question: &[u8]| match question {
+            COUNT => count_reply(there.record().applied.len()),
+            _ => answer(question),
+        };
+        let udp = Arc::new(udp.expect("it has random numbers").with_reader(read));
         let (wire, state) = (Wire(fake.clone(), udp.clone()), Commands(fake.clone()));
         let node = Node::assemble(node, storage, wire, state, Some(fake.clone()));
         let node = node.expect("the node starts");
@@ -267,6 +275,11 @@ pub(super) fn answer(question: &[u8]) -> Bytes {
         Some(length) => bytes(0, u64::from_be_bytes(*length) as usize),
         None => question.repeat(3).into(),
     }
+}
+
+/// The reply to the read query [`COUNT`] after this many commands have been applied.
+pub(super) fn count_reply(commands: usize) -> Bytes {
+    [COUNT, &commands.to_be_bytes()].concat().into()
 }
 
 /// Builds a command or a read query whose reply has `length` bytes.

@@ -3,18 +3,22 @@
 //!
 //! Every race is judged by the same properties. Unless the transport has stopped:
 //! - The racing requests get valid replies, and the racing messages arrive once.
+//! - The reply to a linearizable request is [not stale](super::reads).
 //! - A node with keys refuses a replay of any datagram that it has received.
 //! - The node sends to each member whose address is known, and signs with its current key.
 //! - It answers retried requests, and sends a new backup.
 //! - It notices the next change of the DNS records and of the key file.
+//!
+//! A lookup is due in every turn of the sender, in some events together with a long message or
+//! reply. If the sender loses any of that work, one of these properties fails.
 
 use std::time::Duration;
 
-use biglock::{Message, Outside, Transport};
+use biglock::{Message, NodeId, Outside, Transport};
 use biglock_udp::internals::{Lookup, Receiver, Sender};
 
 use super::cluster::{self, Addresses, Cluster, PERIOD, Setting, name, probe};
-use super::{REQUESTS, Request, STOP_OF_TRANSPORT, arrive, check_end, end, service, work};
+use super::{REQUESTS, Request, STOP_OF_TRANSPORT, arrive, check_end, end, reads, service, work};
 use crate::harness::BarrierLock;
 use crate::models::udp::network::{LONG, entry};
 use crate::models::udp::process::{Process, address};
@@ -26,6 +30,11 @@ pub(super) const LOOKUP_ENDS: &str = "a lookup finds a new address";
 pub(super) const RELOAD: &str = "the keys are reloaded";
 pub(super) const BACKUP_STARTS: &str = "a backup's thread starts";
 pub(super) const PERIOD_ENDS: &str = "a ticket period ends";
+pub(super) const MESSAGE_IS_DUE: &str = "a long message and a lookup are due";
+pub(super) const SILENT_PEER: &str = "a long message to a silent member and a lookup are due";
+pub(super) const REPLY_IS_DUE: &str = "a long reply and a lookup are due";
+const MOVE: &str = "a member moves to an IP address";
+const REMOVAL: &str = "a member is removed";
 const ADDITION: &str = "a host name is added";
 const SEND: &str = "a short message is sent";
 const ANSWER: &str = "a command is answered";
@@ -57,15 +66,20 @@ const EVENTS: &[Event] = &[
     ("other lookup", "a lookup fails", Run(|scene| scene.look_up_peer(false))),
     ("reload", RELOAD, Run(Scene::reload)),
     ("sender", "a lookup begins and ends", Run(Scene::sender_turn)),
+    ("sender", MESSAGE_IS_DUE, Run(|scene| scene.message_is_due(2))),
+    ("sender", SILENT_PEER, Run(|scene| scene.message_is_due(3))),
+    ("sender", REPLY_IS_DUE, Run(Scene::reply_is_due)),
     ("disk", "a member is added", Report(&[|all| _ = all.insert(5, address(5).to_string())])),
     ("disk", ADDITION, Report(&[|all| _ = all.insert(5, name(5))])),
     ("disk", "a member moves", Report(&[|all| _ = all.insert(3, name(5))])),
-    ("disk", "a member is removed", Report(&[|all| _ = all.remove(&3)])),
+    ("disk", MOVE, Report(&[|all| _ = all.insert(3, address(33).to_string())])),
+    ("disk", REMOVAL, Report(&[|all| _ = all.remove(&3)])),
     ("disk", "a member is removed and added again",
         Report(&[|all| _ = all.remove(&3), |all| _ = all.insert(3, name(3))])),
     ("time", PERIOD_ENDS, Run(|_| body(|process, _| process.tick(PERIOD)))),
     ("election", SEND, Run(|scene| scene.send(probe(1, 2, 1)))),
     ("leader", "a long message is sent", Run(|scene| scene.send(entry(1, 2, LONG)))),
+    ("leader", "a long message of a new term is sent", Run(|scene| scene.send(entry(2, 2, LONG)))),
     ("apply", ANSWER, Run(Scene::apply_turn)),
     ("backup", BACKUP_STARTS, Run(Scene::start_backup)),
     ("operator", STOP_OF_TRANSPORT, Run(|_| body(|process, outside| process.udp.stop(outside)))),
@@ -74,10 +88,13 @@ const EVENTS: &[Event] = &[
     ("receiver", "a replay arrives", Run(Scene::replay_arrives)),
 ];
 
-/// The cluster, and what the events of one race have taken from it or added to it.
+/// The state of one race. Each of its two events prepares itself here before the threads start.
 struct Scene {
     cluster: Cluster,
+    /// The client requests that the events have sent to node 1, each with its request ID.
     asked: Vec<(u64, &'static Request)>,
+    /// The receiver and the sender of node 1, if a racing thread has borrowed them. They are put
+    /// back into `cluster` after the race.
     receiver: Option<Shared<Receiver>>,
     sender: Option<Shared<Sender>>,
 }
@@ -125,6 +142,28 @@ impl Scene {
         let sender = Shared::new(self.cluster.client.net.peers[0].sender.take());
         self.sender = Some(sender.clone());
         body(move |_, outside| sender.with(|sender| _ = sender.turn(outside, Lookup::run)))
+    }
+
+    /// A turn of the sender that begins a long message to node `to`. Only node 2 answers.
+    fn message_is_due(&mut self, to: u64) -> Option<Body> {
+        // A transport that has just started knows no address to send to.
+        (!self.cluster.setting.age.is_zero()).then_some(())?;
+        // `send` leaves a long message to the sender thread if another message follows it.
+        let mut messages = [entry(1, 1, LONG), probe(1, to, 2)];
+        messages[0].to = NodeId(to);
+        if to == 2 {
+            self.cluster.client.net.expect(&messages);
+        }
+        (self.cluster.process().udp).send(&Outside::claim("leader"), &messages);
+        self.sender_turn()
+    }
+
+    /// A turn of the sender that begins a fragmented reply to a client.
+    fn reply_is_due(&mut self) -> Option<Body> {
+        self.cluster.setting.leads.then_some(())?;
+        self.ask_earlier("long reply")?;
+        work(&self.cluster.process());
+        self.sender_turn()
     }
 
     fn report(&mut self, changes: &[fn(&mut Addresses)]) -> Option<Body> {
@@ -238,9 +277,9 @@ pub(super) const FOLLOWERS: [Setting; 5] = [
 type Selection = fn(&str) -> bool;
 
 /// The pairs of the default run. Each group of events races in the cheapest setting that has the
-/// state which they share: addresses, tickets, requests or a backup.
+/// state which they share: addresses, tickets, requests, a backup or the result of a read.
 #[rustfmt::skip]
-const MAIN: [(Setting, Selection); 5] = [
+const MAIN: [(Setting, Selection); 6] = [
     (Setting::follower(false, Duration::ZERO), is_of_members),
     (Setting::follower(false, LOOKUP), is_of_members),
     (Setting::follower(true, PERIOD),
@@ -249,7 +288,10 @@ const MAIN: [(Setting, Selection); 5] = [
         |name| [LOOKUP_ENDS, RELOAD, ADDITION, PERIOD_ENDS, SEND, MESSAGE, ANSWER, BACKUP_STARTS,
             "end of a backup"].contains(&name)),
     (Setting::leader(false, LOOKUP),
-        |name| [PERIOD_ENDS, BACKUP_STARTS, "backup", "other backup"].contains(&name)),
+        |name| [PERIOD_ENDS, BACKUP_STARTS, STOP_OF_TRANSPORT, "backup", "other backup"]
+            .contains(&name)),
+    (Setting::leader(false, LOOKUP),
+        |name| [REPLY_IS_DUE, ADDITION, MOVE, REMOVAL, ANSWER, "read", "members"].contains(&name)),
 ];
 
 fn is_of_members(name: &str) -> bool {
@@ -264,6 +306,9 @@ fn is_omitted(first: &str, second: &str) -> bool {
     match second {
         "backup" => first != BACKUP_STARTS && !short.contains(&first),
         "other backup" => first != BACKUP_STARTS,
+        // Both events would prepare the same message, or the same command.
+        REPLY => first == MESSAGE_IS_DUE,
+        "long reply" => first == REPLY_IS_DUE,
         _ => false,
     }
 }
@@ -311,6 +356,8 @@ fn run(world: &World, setting: Setting, selection: Selection) {
     // The placeholder ends at once, which would end the race if it were started first.
     racers.sort_by_key(|(thread, _)| *thread == "backup");
     race::run(world, &locks, racers);
+    let mut waiting = Vec::from_iter(scene.asked.iter().map(|(xid, _)| *xid));
+    waiting.retain(|xid| reads::is_pending(&scene.cluster, *xid));
     work(&process);
     let peer = &mut scene.cluster.client.net.peers[0];
     peer.receiver = peer
@@ -320,14 +367,15 @@ fn run(world: &World, setting: Setting, selection: Selection) {
     peer.sender = peer.sender.take().or_else(|| scene.sender.as_ref()?.take());
     let has = |name| pair.iter().any(|event| event.1 == name);
     if !has(STOP_OF_TRANSPORT) {
-        check(world, &mut scene, has(PERIOD_ENDS));
+        check(world, &mut scene, has(PERIOD_ENDS), &waiting);
     }
     check_end(&mut scene.cluster.client);
 }
 
 /// Checks the properties of a running transport. `has_aged` is true if a ticket period has passed
-/// during the race.
-fn check(world: &World, Scene { cluster, asked, .. }: &mut Scene, has_aged: bool) {
+/// during the race. `waiting` has the IDs of the requests that were pending at its end.
+fn check(world: &World, scene: &mut Scene, has_aged: bool, waiting: &[u64]) {
+    let Scene { cluster, asked, .. } = scene;
     let Setting { leads, age, .. } = cluster.setting;
     let net = &mut cluster.client.net;
     if has_aged {
@@ -337,6 +385,9 @@ fn check(world: &World, Scene { cluster, asked, .. }: &mut Scene, has_aged: bool
     } else if age.is_zero() {
         // Node 1 may have sent before it knew the address of node 2.
         net.owed.retain(|message| message.to.0 == 1);
+    } else if net.owed.iter().any(|message| message.term.0 > 1) {
+        // A message of a new term makes node 1 discard those that it has queued.
+        (net.owed).retain(|message| message.term.0 > 1 || message.to.0 == 1);
     }
     net.pass(Duration::ZERO);
     cluster.check_replays(world);
@@ -348,6 +399,9 @@ fn check(world: &World, Scene { cluster, asked, .. }: &mut Scene, has_aged: bool
             "{} gets the replies {outcomes:?}",
             request.name
         );
+        if let Some(outcome) = outcomes.last() {
+            reads::check(world, cluster, (request, outcome), waiting.contains(xid));
+        }
         if !has_aged || !outcomes.is_empty() {
             service::check_outcome(leads, request, outcomes.pop());
         }
