@@ -21,8 +21,10 @@ use biglock::lock::Guarded;
 use biglock::node::{
     Applier, ApplyResult, Completion, EventFinder, Job, NodeState, Resumption, WaiterKind, Work,
 };
-use biglock::raft::{Ballot, Body, Members, ProcessCheck, Settings, StepContext, Write, WriteId};
-use biglock::{Message, NodeId, StateMachine, Stopped, Storage, Time};
+use biglock::raft::{
+    Ballot, Body, GaveUp, Members, ProcessCheck, Role, Settings, StepContext, Write, WriteId,
+};
+use biglock::{Message, NodeId, StateMachine, Stopped, Storage, Term, Time};
 use biglock_spec::state_disk::UNSYNCED;
 
 use self::pauses::Pause;
@@ -89,6 +91,8 @@ pub(super) struct RunningNode {
     job: Option<(Applier, Job)>,
     /// The work in progress on the snapshot and transfer threads.
     pub(super) files: FileWork,
+    /// The latest term in which the node, as leader, stepped down because its reads hung.
+    pub(super) stepped_down_for_reads: Option<Term>,
     /// The threads that were woken and have not run yet.
     pub(super) woken: Woken,
     /// The earliest time for which a [`NodeEvent::Wake`] is scheduled.
@@ -225,6 +229,7 @@ impl Machine {
             writing: None,
             job: None,
             files: FileWork::default(),
+            stepped_down_for_reads: None,
             // Every thread checks its condition once before it waits.
             woken: Woken {
                 election: true,
@@ -452,7 +457,11 @@ impl Machine {
         let awaited = Awaited::of(&node.shared);
         let (end, commit) = (node.shared.raft.log().last(), node.shared.raft.commit());
         let was_paused = node.shared.raft.pauses_snapshots();
+        let was_leader = matches!(node.shared.raft.role(), Role::Leader(_));
         let result = body(&mut node.shared, self.clock.at(context.now));
+        if was_leader {
+            node.note_step_down();
+        }
         context
             .recording
             .section(context.now, &mut node.events, &node.shared);
@@ -588,6 +597,17 @@ impl Machine {
 }
 
 impl RunningNode {
+    /// Records a step-down for hung reads. Call this after each critical section of a leader.
+    fn note_step_down(&mut self) {
+        let raft = &self.shared.raft;
+        if matches!(raft.role(), Role::Follower(it) if it.gave_up == Some(GaveUp::StuckDisk))
+            && self.files.is_reading()
+            && !self.is_writing()
+        {
+            self.stepped_down_for_reads = Some(raft.term());
+        }
+    }
+
     /// Whether the election thread has work to do: its election timeout has expired, or its
     /// campaign is decided. Mirrors the conditions in `NodeThreads::election_turn`.
     fn has_an_election_turn(&self, now: Time) -> bool {

@@ -42,6 +42,11 @@ impl FileWork {
         self.saving.is_some() || !self.transfers.is_empty()
     }
 
+    /// Whether the transfer thread is reading a snapshot or the log, or checking the files.
+    pub(super) fn is_reading(&self) -> bool {
+        !self.transfers.is_empty() && self.storing().is_none()
+    }
+
     /// The received chunk that the transfer thread is writing.
     pub(super) fn storing(&self) -> Option<&IncomingChunk> {
         match self.transfers.front()? {

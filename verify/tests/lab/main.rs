@@ -21,3 +21,9 @@ biglock_verify::lab_suite!(tests);
 fn a_majority_keeps_serving_after_a_faulty_leader_steps_down() {
     lab::swarm::a_faulty_leader_steps_down_late();
 }
+
+/// With this seed, a leader steps down for hung reads and is re-elected while a follower lags.
+#[test]
+fn a_follower_catches_up_after_a_transfer_from_a_leader_with_hung_reads() {
+    lab::swarm::a_faulty_minority(26_950_083);
+}
