@@ -176,9 +176,13 @@ fn in_state(origin: &Origin, singles: &[Trial]) -> Vec<Case> {
         .filter(|it| it.is_split() || it.is_turn_with_io() || it.has_waited())
     {
         for sequence in &*sequences {
-            // These are the first three rows of the module's table. A split input races with every
-            // sequence. A turn with I/O must appear atomic, so it races with those that have no
-            // timeout. A membership change with a wait races with those that have one.
+            // A sequence is several inputs that run without interruption. Whether `single` races
+            // with this one follows the first three rows of the module's table:
+            // - If `single` is split (it takes the lock again without I/O in between), it always
+            //   does, because any sequence could run between its critical sections.
+            // - A background thread's turn with I/O must appear atomic. It skips sequences with a
+            //   timeout, because the speed of the I/O may rightly decide their outcome.
+            // - A membership change that waits races only with sequences that have a timeout.
             let is_atomic = single.is_turn_with_io() && !sequence.has_timeout();
             if single.is_split() || is_atomic || single.has_waited() && sequence.has_timeout() {
                 cases.push(Case::new(origin, &single.input, sequence, is_atomic));
