@@ -147,8 +147,9 @@ fn is_answer(body: &Body) -> bool {
         | Body::AppendReply { .. }
         | Body::SnapshotReply { .. }
         | Body::ReadIndexReply { .. } => true,
-        // With `asks`, the sender has refused one of our messages. Without it, the sender may be
-        // answering our own Introduction, which we also send to the unknown source.
+        // A node sets `asks` when it refuses one of our messages, so that message has reached it.
+        // An Introduction without `asks` proves nothing: it may answer our own Introduction, which
+        // we send to the unknown source address as well as to the listed one.
         Body::Introduction(theirs) => theirs.asks,
         _ => false,
     }
