@@ -149,7 +149,21 @@ async fn start() -> Vec<Handle> {
         let led = wait.current_leader(1, "its start").await;
         led.expect("the node that started leads");
     }
+    await_lease(&nodes[0]).await;
     nodes
+}
+
+/// Retries a write until the new leader accepts it. The leader refuses writes with `LeaseExpired`
+/// until a majority has answered its first message.
+async fn await_lease(leader: &Handle) {
+    let begin = now();
+    while let Err(error) = leader.client_write(Command(command(0))).await {
+        assert!(
+            begin.elapsed() < REPLY_TIMEOUT,
+            "no write succeeds: {error}"
+        );
+        tokio::task::yield_now().await;
+    }
 }
 
 /// The error that the snapshot methods return. With [`SnapshotPolicy::Never`], openraft should

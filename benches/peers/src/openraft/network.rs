@@ -1,4 +1,5 @@
-//! Nodes call each other directly, as in openraft's own benchmark.
+//! Nodes call each other's `Raft` handles, as in openraft's own benchmark. A handle passes each
+//! request through a channel to its node's task, and awaits the reply on another channel.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
