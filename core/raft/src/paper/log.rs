@@ -511,19 +511,16 @@ mod tests {
     #[test]
     fn the_settings_are_found_from_any_index() {
         let members = Payload::Members(crate::Members::default());
-        let registry = Payload::Registry(Box::new(crate::Registry {
-            cluster: crate::ClusterId(1),
-            folders: Default::default(),
-        }));
+        let others = Payload::Members(crate::Members::voting([crate::NodeId(1)]));
         let mut log = log();
-        for payload in [&members, &Payload::Noop, &registry] {
+        for payload in [&members, &Payload::Noop, &others] {
             log.push(Entry {
                 term: Term(1),
                 time: Time::ZERO,
                 payload: payload.clone(),
             });
         }
-        let settings = [(31, members), (33, registry)];
+        let settings = [(31, members), (33, others)];
         for last in (30..=33).rev() {
             log.truncate_from(last + 1);
             for first in 0..=35 {
