@@ -6,6 +6,7 @@ mod cluster;
 mod contents;
 mod contract;
 mod damage;
+mod deletion;
 mod dense_indexes;
 mod directory_fsync;
 mod file_repair;

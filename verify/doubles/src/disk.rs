@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::PathBuf;
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 pub use biglock::disk_parts::{File, Folder};
@@ -192,6 +193,16 @@ struct Disk {
     anchor: Option<&'static str>,
     /// How many more renames find their file. `None` means all.
     renames: Option<usize>,
+    /// Where the truncations of unlinked files are reported, once a test holds them.
+    truncations: Option<Sender<Truncation>>,
+}
+
+/// A truncation of an unlinked file. The truncating thread waits until this value is dropped.
+#[derive(Debug)]
+pub struct Truncation {
+    /// How many bytes the truncation will free.
+    pub freed: u64,
+    _resume: Sender<()>,
 }
 
 impl Disk {
@@ -307,6 +318,28 @@ impl FakeDisk {
     /// Whether the deletion that `delete_before_rename` has planned is still to come.
     pub fn awaits_rename(&self) -> bool {
         self.disk().renames.is_some()
+    }
+
+    /// Reports and holds each truncation of an unlinked file, until the receiver is dropped.
+    pub fn hold_truncations(&self) -> Receiver<Truncation> {
+        let (sender, receiver) = mpsc::channel();
+        self.disk().truncations = Some(sender);
+        receiver
+    }
+
+    /// Waits if the test [holds](FakeDisk::hold_truncations) this truncation.
+    fn before_truncation(&self, file: usize, length: usize) {
+        let disk = self.disk();
+        let is_unlinked = !disk.state.names.values().any(|named| *named == file);
+        let Some(truncations) = disk.truncations.clone().filter(|_| is_unlinked) else {
+            return;
+        };
+        let freed = disk.state.files[file].len().saturating_sub(length) as u64;
+        drop(disk);
+        let (_resume, resumed) = mpsc::channel();
+        if truncations.send(Truncation { freed, _resume }).is_ok() {
+            let _ = resumed.recv();
+        }
     }
 
     /// From now on the disk has this many free bytes. `None` removes the limit.
@@ -473,6 +506,7 @@ impl Drop for Open {
 impl File for Open {
     fn shorten(&mut self, length: u64) -> io::Result<()> {
         let (file, length) = (self.file, length as usize);
+        self.disk.before_truncation(file, length);
         let state = &mut self.disk.begin_step().state;
         Arc::make_mut(&mut state.files[file]).truncate(length);
         state.pending.push(Change::Shorten { file, length });

@@ -3,6 +3,10 @@
 //! Deleting a gigabyte can take longer than an election timeout. The thread that writes the log
 //! must not do that itself, because it would delay votes. A large file is truncated in many small
 //! jobs, so that its deletion does not hold up preallocation either.
+//!
+//! Each step of a deletion costs an fsync, and a busy log can write more per fsync than a normal
+//! step frees. Obsolete files would then pile up until the disk is full. So if the next snapshot is
+//! recorded before the files of the previous one are gone, the thread takes larger steps.
 
 use std::{io, mem};
 
@@ -12,7 +16,7 @@ use biglock_lock::sync::{JoinHandle, spawn};
 use super::log::segment::{self, Prepared, Spare};
 use super::shared::{DiskState, Retired, Shared, WaiterKind};
 use super::snapshot::format;
-use super::space::large_files::{self, Shrinking};
+use super::space::large_files::{self, Shrinking, Step};
 use super::space::old_files;
 use super::space::pace::Growth;
 use crate::StorageError;
@@ -27,7 +31,7 @@ enum Job {
     /// Preallocate the next segment with this length.
     Prepare(u64),
     /// Truncate an unlinked file by one more step.
-    Shrink,
+    Shrink(Step),
     /// Unlink an obsolete file.
     Unlink(String),
 }
@@ -85,7 +89,12 @@ fn next_job(shared: &Shared, is_shrinking: bool, waits: bool) -> Option<Job> {
 }
 
 fn take_job(state: &mut DiskState, is_shrinking: bool) -> Option<Job> {
-    let shrink = is_shrinking.then_some(Job::Shrink);
+    let step = if state.is_deletion_behind() {
+        Step::CatchUp
+    } else {
+        Step::Normal
+    };
+    let shrink = is_shrinking.then_some(Job::Shrink(step));
     if state.log_lacks_room {
         // A log write has hit a full disk, and its thread deletes the obsolete files itself. Start
         // no new job. Only finish any truncation in progress, which now takes a single step.
@@ -113,7 +122,11 @@ fn run_job(shared: &Shared, job: Job, unlinked: &mut Option<Shrinking>) -> io::R
             old_files::retire(shared, names)?;
         }
         Job::Prepare(length) => prepare_spare(shared, length),
-        Job::Shrink => *unlinked = unlinked.take().and_then(|file| file.free_part(shared)),
+        Job::Shrink(step) => {
+            *unlinked = unlinked
+                .take()
+                .and_then(|file| file.free_part(shared, step))
+        }
         Job::Unlink(name) => *unlinked = large_files::unlink(shared, &name)?,
     }
     Ok(())

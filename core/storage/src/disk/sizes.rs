@@ -20,7 +20,8 @@ pub struct Sizes {
     pub longest_spare: u64,
     /// No effect. Kept because model checks written for earlier releases set it.
     pub longest_recycled: u64,
-    /// How much of a large file is truncated in each step of its deletion.
+    /// How much of a large file is truncated in each step of its deletion. The steps are 16 times as
+    /// large while the deletion is a whole snapshot behind.
     pub freed: u64,
     /// No effect. Kept for compatibility.
     pub freed_when_idle: u64,

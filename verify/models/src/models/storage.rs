@@ -65,6 +65,7 @@ pub const MODELS: &[Model] = &[
         property: "open readers get what was written, in any order of opening and dropping",
         goals: &[
             "several readers stay",
+            "a deletion catches up in larger steps",
             "a segment is freed",
             "a snapshot is freed",
         ],

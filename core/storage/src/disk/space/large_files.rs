@@ -10,6 +10,21 @@ use super::pace::Pacer;
 use crate::disk::files::{File, Folder, ignore_missing};
 use crate::disk::shared::Shared;
 
+/// How many normal steps one [`Step::CatchUp`] replaces. The factor is fixed, so that no backlog
+/// makes a single step long enough to cause an election. Obsolete files can therefore still pile
+/// up if the log and the snapshots keep growing by more than such a step frees (16 MiB by default)
+/// in the time that the step takes.
+const CATCH_UP_FACTOR: u64 = 16;
+
+/// How much of a file one truncation frees.
+#[derive(Clone, Copy)]
+pub(crate) enum Step {
+    /// `Sizes::freed` bytes, which hardly delays the log.
+    Normal,
+    /// A larger step, for a deletion that has fallen behind the log.
+    CatchUp,
+}
+
 /// An open file that is being truncated step by step.
 pub(crate) struct Shrinking {
     file: Box<dyn File>,
@@ -20,15 +35,18 @@ pub(crate) struct Shrinking {
 impl Shrinking {
     /// Truncates the file by one step, and returns it if more steps are needed. After the last step
     /// or an error, closes the file, so that the OS frees the rest.
-    pub(crate) fn free_part(mut self, shared: &Shared) -> Option<Shrinking> {
+    pub(crate) fn free_part(mut self, shared: &Shared, step: Step) -> Option<Shrinking> {
         let last_part = shared.sizes.freed;
-        self.cut_part(shared, last_part).ok()?;
+        self.cut_part(shared, step, last_part).ok()?;
         (self.left > last_part).then_some(self)
     }
 
-    /// Truncates the file by one step of `Sizes::freed` bytes, but not below length `min`.
-    fn cut_part(&mut self, shared: &Shared, min: u64) -> io::Result<()> {
-        let part = shared.sizes.freed;
+    /// Truncates the file by one step, but not below length `min`.
+    fn cut_part(&mut self, shared: &Shared, step: Step, min: u64) -> io::Result<()> {
+        let part = match step {
+            Step::Normal => shared.sizes.freed,
+            Step::CatchUp => shared.sizes.freed.saturating_mul(CATCH_UP_FACTOR),
+        };
         self.left = min.max(self.left.saturating_sub(part));
         shared.run_paced(&mut self.pacer, part, || {
             self.file.shorten(self.left)?;
@@ -78,7 +96,7 @@ pub(crate) fn remove_complete(shared: &Shared, name: &str) -> io::Result<()> {
 
 fn free(shared: &Shared, mut rest: Option<Shrinking>) {
     while let Some(file) = rest {
-        rest = file.free_part(shared);
+        rest = file.free_part(shared, Step::Normal);
     }
 }
 
@@ -95,7 +113,7 @@ pub(crate) fn shorten(
     let pacer = shared.pacer();
     let mut shrinking = Shrinking { file, left, pacer };
     while shrinking.left > length {
-        shrinking.cut_part(shared, length)?;
+        shrinking.cut_part(shared, Step::Normal, length)?;
     }
     Ok(shrinking.file)
 }

@@ -126,7 +126,8 @@ pub fn open_readers(world: &World) {
     operations.extend([SNAPSHOT, last].map(<[Step]>::to_vec));
     world.explore();
     let mut driver = Driver::empty(world, Layout::Prepared);
-    driver.run(&[Reopen, Put(1600), Jobs]);
+    // This snapshot is large enough to show the size of the steps in which it is deleted.
+    driver.run(&[Reopen, Put(3400), Jobs]);
     describe(world, format!("{operations:?}"));
     for operation in &operations {
         driver.run(operation);
@@ -140,6 +141,10 @@ pub fn open_readers(world: &World) {
     driver.run(&[Release(0); 4]);
     driver.run(JOBS);
     driver.check_freed();
+    // The deletion is behind if a reader has delayed it until the next snapshot.
+    if driver.folder.controls().largest_step > driver.layout.sizes().freed {
+        world.reached("a deletion catches up in larger steps");
+    }
 }
 
 /// Simulates a power failure, and deletes every file except `WRITES`. The storage must refuse to

@@ -41,6 +41,8 @@ pub struct Controls {
     pub conflicts: Option<Conflicts>,
     /// Runs during the next fsync of the file with this name.
     pub during_sync: Option<(&'static str, Event)>,
+    /// The most bytes that one truncation of an unlinked file has freed.
+    pub largest_step: u64,
     /// The files to which a backup has hard links.
     linked: BTreeSet<usize>,
     /// The first 16 bytes of each log segment created so far. These bytes include the segment's
@@ -315,6 +317,11 @@ impl File for ModelFile {
 
     fn shorten(&mut self, length: u64) -> io::Result<()> {
         self.change(Access::Shorten(self.number))?;
+        if !self.has_name("") {
+            let freed = self.peek_length()?.saturating_sub(length);
+            let mut controls = self.folder.controls();
+            controls.largest_step = controls.largest_step.max(freed);
+        }
         self.file.shorten(length)
     }
 
