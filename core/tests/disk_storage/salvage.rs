@@ -7,7 +7,7 @@ use std::path::Path;
 
 use biglock::disk_parts::salvage;
 use biglock::{Batch, NodeId, Payload};
-use biglock_doubles::data_folder::{entry, load, open, snapshot, state};
+use biglock_doubles::data_folder::{WRITES, entry, load, open, refusal, snapshot, state};
 
 use crate::{FILE, fill, folder};
 
@@ -41,8 +41,13 @@ fn salvaged(batches: &[Batch], damaged: &[(&str, &str)]) -> (String, u64, u64, S
     for (file, text) in damaged {
         damage(&folder.path().join(file), text);
     }
-    let report = salvage(folder.path(), NodeId(1)).unwrap().unwrap();
-    let stored = load(&mut open(folder.path(), 1));
+    salvage_damaged(folder.path())
+}
+
+/// Salvages a folder that is already damaged. Returns the same as [`salvaged`].
+fn salvage_damaged(folder: &Path) -> (String, u64, u64, String) {
+    let report = salvage(folder, NodeId(1)).unwrap().unwrap();
+    let stored = load(&mut open(folder, 1));
     assert_eq!(stored.log.last().index, report.kept);
     let commands = stored.log.iter().map(|(_, entry)| match &entry.payload {
         Payload::Command(command) => String::from_utf8_lossy(command),
@@ -139,6 +144,69 @@ fn overwritten_entries_do_not_hide_the_loss_of_their_replacements() {
     ];
     let kept = salvaged(&batches, &[(FILE, "damaged")]);
     assert_eq!(kept, ("log: write 2".into(), 3, 0, "one".into()));
+}
+
+/// The log file into which a restart has copied the second write.
+const COPY: &str = "log-000000000002.biglock";
+
+/// A folder whose last write is in two log files, because a power failure rolled `biglock.writes`
+/// back before a restart.
+fn with_copied_write() -> tempfile::TempDir {
+    let folder = folder();
+    fill(folder.path(), &[log(1, 1, &["one"])]);
+    let outdated = fs::read(folder.path().join(WRITES)).unwrap();
+    fill(folder.path(), &[log(1, 2, &["two"])]);
+    fs::write(folder.path().join(WRITES), outdated).unwrap();
+    fill(folder.path(), &[]);
+    assert!(folder.path().join(COPY).exists());
+    folder
+}
+
+#[test]
+fn a_log_file_is_read_to_its_end_if_no_later_one_has_an_intact_record() {
+    let harms: [fn(&mut Vec<u8>); 5] = [
+        Vec::clear,
+        |bytes| bytes.fill(0),
+        |bytes| bytes.truncate(5),
+        |bytes| bytes.truncate(30),
+        |bytes| bytes[16..].fill(0xff),
+    ];
+    for (number, harm) in harms.into_iter().enumerate() {
+        for has_third_file in [false, true] {
+            let folder = with_copied_write();
+            let mut bytes = fs::read(folder.path().join(COPY)).unwrap();
+            harm(&mut bytes);
+            fs::write(folder.path().join(COPY), &bytes).unwrap();
+            if has_third_file {
+                fs::write(folder.path().join("log-000000000003.biglock"), &bytes).unwrap();
+            }
+            assert!(refusal(folder.path(), 1).contains("log-"));
+            let (parts, known, _, commands) = salvage_damaged(folder.path());
+            assert_eq!((known, commands.as_str()), (2, "one two"), "harm {number}");
+            assert!(parts.contains(&format!("{COPY}: all of it")), "{parts}");
+        }
+    }
+}
+
+/// Write 2 of the older file must not come back, whichever record of the later file is intact.
+#[test]
+fn a_later_log_file_with_any_intact_record_supersedes_the_end_of_an_earlier_one() {
+    let other = folder();
+    fill(other.path(), &[log(1, 1, &["one"]), log(1, 2, &["stale"])]);
+    let (first_record, last_record) = (
+        |_: &[u8]| 20,
+        |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).unwrap(),
+    );
+    let table: [(fn(&[u8]) -> usize, &str); 2] = [(first_record, "one two"), (last_record, "one")];
+    for (damaged_offset, expected) in table {
+        let folder = with_copied_write();
+        fs::copy(other.path().join(FILE), folder.path().join(FILE)).unwrap();
+        let mut bytes = fs::read(folder.path().join(COPY)).unwrap();
+        let at = damaged_offset(&bytes);
+        bytes[at] ^= 1;
+        fs::write(folder.path().join(COPY), bytes).unwrap();
+        assert_eq!(salvage_damaged(folder.path()).3, expected);
+    }
 }
 
 #[test]

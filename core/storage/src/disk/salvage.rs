@@ -79,8 +79,9 @@ pub fn salvage_in(
 ) -> Result<Option<Salvaged>, StorageError> {
     let mut log = Scan::default();
     let segments = segment::list(&*folder)?;
+    let superseding = without_ruined_end(&*folder, &segments)?;
     for (at, &first) in segments.iter().enumerate() {
-        log.read_segment(&*folder, first, segments.get(at + 1).copied(), id)?;
+        log.read_segment(&*folder, first, superseding.get(at + 1).copied(), id)?;
     }
     // A legacy redb database (formats 1 to 3) has no log records to salvage.
     if folder.path("biglock.redb").exists() {
@@ -116,6 +117,48 @@ pub fn salvage_in(
         kept,
         known: log.last.max(kept),
     }))
+}
+
+/// Returns `segments` up to the last one that has any intact record. Only these segments supersede
+/// the end of their predecessors.
+///
+/// A restart may copy the last write of a segment into a new one. If nothing is left of the new
+/// segment, the original is the only copy of that write. The original is still ignored in two
+/// cases, in which the later records might not continue it:
+///
+/// - The new segment is empty, but a segment after it has an intact record.
+/// - The new segment's first record is intact, and only the copy is damaged.
+fn without_ruined_end<'a>(
+    folder: &dyn Folder,
+    mut segments: &'a [u64],
+) -> Result<&'a [u64], StorageError> {
+    while let [earlier @ .., first] = segments
+        && !earlier.is_empty()
+    {
+        let bytes = read_file(folder, *first)?;
+        let mut rest = bytes.as_slice();
+        let salt = segment::read_salt(&mut rest).unwrap_or_default();
+        let numbers = first.saturating_sub(1)..number_limit(*first, &bytes);
+        if record::find(&mut rest, salt, numbers).is_some() {
+            break;
+        }
+        segments = earlier;
+    }
+    Ok(segments)
+}
+
+/// Reads the whole file of segment `first`.
+fn read_file(folder: &dyn Folder, first: u64) -> Result<Vec<u8>, StorageError> {
+    let (name, mut bytes) = (segment::name(first), Vec::new());
+    let file = folder.open(&name);
+    file.and_then(|mut file| file.read_to_end(&mut bytes))
+        .map_err(unreadable(&folder.path(&name)))?;
+    Ok(bytes)
+}
+
+/// A write number above those of all records that fit into `bytes`, the file of segment `first`.
+fn number_limit(first: u64, bytes: &[u8]) -> u64 {
+    first.saturating_add((bytes.len() / HEADER) as u64)
 }
 
 /// Consecutive entries, recovered from an unbroken sequence of intact records.
@@ -172,10 +215,7 @@ impl Scan {
         id: NodeId,
     ) -> Result<(), StorageError> {
         let name = segment::name(first);
-        let (path, mut bytes) = (folder.path(&name), Vec::new());
-        let file = folder.open(&name);
-        file.and_then(|mut file| file.read_to_end(&mut bytes))
-            .map_err(unreadable(&path))?;
+        let (path, bytes) = (folder.path(&name), read_file(folder, first)?);
         match bytes.strip_prefix(b"biglock-log").and_then(<[u8]>::first) {
             Some(&later) if later > segment::VERSION => {
                 let known = format!("formats 1 to {}", segment::VERSION);
@@ -191,7 +231,7 @@ impl Scan {
         let salt = segment::read_salt(&mut rest).unwrap_or_default();
         // A segment starts with a `State` record, which is numbered `first - 1`.
         let mut expected = first.saturating_sub(1);
-        let end = next.unwrap_or(first + (bytes.len() / HEADER) as u64);
+        let end = next.unwrap_or(number_limit(first, &bytes));
         while let Some((number, payload)) = record::find(&mut rest, salt, expected..end) {
             if number > expected {
                 if expected < first && number == first {
