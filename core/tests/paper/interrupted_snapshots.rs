@@ -77,6 +77,20 @@ impl Transfer {
         self.route();
     }
 
+    /// Delivers only the latest loss check on the link, and returns the follower's reply instead of
+    /// delivering it.
+    fn answer_loss_check(&mut self) -> Message {
+        let is_check = |message: &Message| {
+            matches!(message.body, Body::InstallSnapshot { .. }) && !has_data(message)
+        };
+        let place = self.link.iter().rposition(is_check).expect("a loss check");
+        self.cluster.arrive(self.link.remove(place));
+        self.link.retain(|message| !is_check(message));
+        let reply = self.cluster.wire.pop().expect("a reply");
+        assert!(matches!(reply.body, Body::SnapshotReply { .. }));
+        reply
+    }
+
     /// Lets time pass while the link delivers nothing.
     fn wait(&mut self, time: Duration) {
         let end = self.cluster.now + time;
@@ -125,10 +139,11 @@ fn a_leader_releases_an_old_snapshot_only_after_a_long_silence() {
             transfer.wait(MAX / 2);
             transfer.link.clear();
             let is_obsolete = !has_part || timeouts > 100;
-            let expected = newer.filter(|_| is_obsolete).unwrap_or(transfer.first);
+            let mut expected = newer.filter(|_| is_obsolete).unwrap_or(transfer.first);
             let is_held = transfer.cluster.raft(1).snapshots_sent() == [expected];
             if restarts {
                 transfer.cluster.restart(3);
+                expected = newer.unwrap_or(transfer.first);
             }
             let resumes = has_part && !restarts && expected == transfer.first;
             let installed = transfer.finish(|transfer| {
@@ -139,12 +154,86 @@ fn a_leader_releases_an_old_snapshot_only_after_a_long_silence() {
                 };
                 assert!(!resumes || !transfer.link.iter().any(starts_over));
             });
-            if !is_held || (installed != expected && !restarts) {
+            if !is_held || installed != expected {
                 wrong.push((timeouts, has_files, has_part, has_newer, restarts));
             }
         }
     }
     assert!(wrong.is_empty(), "{wrong:?}");
+}
+
+/// The follower answers every message before the next heartbeat, so no heartbeat finds the transfer
+/// stalled with nothing acknowledged.
+#[test]
+fn a_follower_that_had_no_space_starts_over_with_the_latest_snapshot() {
+    let mut wrong = Vec::new();
+    for timeouts in [1, 4, 64] {
+        for bits in 0..8 {
+            let [has_files, has_part, has_newer] = [1, 2, 4].map(|bit| bits & bit > 0);
+            let mut transfer = Transfer::after(2 * usize::from(has_part), has_files);
+            let cluster = &mut transfer.cluster;
+            cluster.with_raft(3, |raft, _| raft.abandon_reception());
+            for _ in 0..=timeouts {
+                transfer.wait(MAX);
+                while !transfer.link.is_empty() {
+                    transfer.deliver_chunk();
+                }
+            }
+            transfer.wait(MAX);
+            let newer = has_newer.then(|| transfer.take_snapshot());
+            let cluster = &mut transfer.cluster;
+            cluster.with_raft(3, |raft, _| raft.resume_snapshots());
+            if transfer.finish(|_| ()) != newer.unwrap_or(transfer.first) {
+                wrong.push((timeouts, has_files, has_part, has_newer));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:?}");
+}
+
+/// A loss check overtakes the first chunks, so the follower reports zero bytes. That reply arrives
+/// late, or a second time, when the follower has a part and the leader has a newer snapshot.
+#[test]
+fn an_outdated_reply_of_zero_bytes_does_not_cost_a_follower_its_part() {
+    let mut wrong = Vec::new();
+    for bits in 0..16 {
+        let [has_files, is_duplicate, chunks_leave_later, is_stalled] =
+            [1, 2, 4, 8].map(|bit| bits & bit > 0);
+        let mut transfer = Transfer::after(0, has_files);
+        transfer.wait(MAX * 2);
+        let zero = transfer.answer_loss_check();
+        if is_duplicate {
+            transfer.cluster.arrive(zero.clone());
+            transfer.route();
+        }
+        if chunks_leave_later {
+            transfer.wait(MAX);
+        }
+        (0..2).for_each(|_| transfer.deliver_chunk());
+        transfer.take_snapshot();
+        if is_stalled {
+            transfer.wait(MAX * 2);
+        }
+        transfer.cluster.arrive(zero);
+        transfer.route();
+        if transfer.finish(|_| ()) != transfer.first {
+            wrong.push((has_files, is_duplicate, chunks_leave_later, is_stalled));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:?}");
+}
+
+#[test]
+fn a_follower_that_has_lost_only_the_end_of_its_part_resumes_it() {
+    let mut transfer = Transfer::after(3, true);
+    transfer.take_snapshot();
+    transfer.wait(MAX * 2);
+    let mut reply = transfer.answer_loss_check();
+    if let Body::SnapshotReply { received, .. } = &mut reply.body {
+        *received -= 1;
+    }
+    transfer.cluster.arrive(reply);
+    assert_eq!(transfer.cluster.raft(1).snapshots_sent(), [transfer.first]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! transfer, while messages of that transfer still arrive.
 
 use biglock::node::{OpenSnapshots, Responder};
-use biglock::raft::Body;
+use biglock::raft::{Body, HeartbeatRound};
 use biglock::{Message, NodeId, Outside, SnapshotStore, Time};
 use biglock_spec::snapshot_files::SnapshotFiles;
 
@@ -23,9 +23,9 @@ pub const MODELS: &[Model] = &[
     },
     Model {
         name: "files-silent-follower",
-        property: "a leader either resumes a transfer to a long-silent follower, or starts over with its newer snapshot",
+        property: "a leader either resumes a transfer to a long-silent follower, or starts over with its newer snapshot, which it must if the follower has lost its part",
         threads: 2,
-        goals: &["resumed", "started over"],
+        goals: &["resumed", "started over", "started over after a loss"],
         body: silent_follower,
         ..FILES
     },
@@ -81,13 +81,17 @@ fn obsolete_part(world: &World) {
     });
 }
 
+/// The heartbeat that gives up on a silent follower races with the follower's reply to a loss
+/// check. That reply either acknowledges more, or reports that the follower has lost its part.
 fn silent_follower(world: &World) {
+    let has_lost_part = world.choose([false, true]);
     let node = world.leader(with_files(&SnapshotFiles::default()), 1);
     let (outside, mut open) = (&mut Outside::claim("caller"), OpenSnapshots::default());
     let (old, new) = (at(1, 1), at(1, 2));
-    let reply = |received| {
+    let reply = |received, round| {
         let mut message = world.acknowledged(3, 1, 1, 0);
-        let (last, beat) = (old, Default::default());
+        let sent = Time::ZERO;
+        let (last, beat) = (old, HeartbeatRound { round, sent });
         message.body = Body::SnapshotReply {
             last,
             received,
@@ -100,16 +104,23 @@ fn silent_follower(world: &World) {
     // Node 3 has an empty log, and acknowledges one byte of the old snapshot.
     node.receive(outside, world.acknowledged(3, 1, 1, 0));
     node.transfer_turn(outside, &mut open).expect("it runs");
-    node.receive(outside, reply(1));
+    node.receive(outside, reply(1, 0));
     let proposed = world.propose_then(&node, outside, "a", Responder::promise().0);
     proposed.expect("it leads");
     node.receive(outside, world.acknowledged(2, 1, 1, new.index));
     save_snapshot(&node, outside);
-    node.monitor().tick(outside, Time::ZERO + TIMEOUT * 10);
-    node.leader_turn(outside).expect("it runs");
+    // The second heartbeat without progress sends a loss check.
+    for timeouts in [5, 10] {
+        let now = Time::ZERO + TIMEOUT * timeouts;
+        node.monitor().tick(outside, now);
+        node.leader_turn(outside).expect("it runs");
+    }
+    let round = node.monitor().enter(outside, "inspect", |state| {
+        state.raft.role().leading().expect("it leads").round
+    });
     node.monitor().tick(outside, Time::ZERO + TIMEOUT * 300);
 
-    let late_reply = reply(2);
+    let late_reply = reply(if has_lost_part { 0 } else { 2 }, round);
     world.thread_with(&node, "leader", |_, node, outside| {
         node.leader_turn(outside).expect("it runs");
     });
@@ -121,6 +132,10 @@ fn silent_follower(world: &World) {
         let progress = node.status(outside).details.followers[&NodeId(3)].snapshot;
         match (sent[0], progress.map(|progress| progress.received)) {
             (last, Some(2)) if last == old => world.reached("resumed"),
+            (last, Some(0)) if last == new && has_lost_part => {
+                world.reached("started over after a loss");
+            }
+            (last, Some(0)) if last == old => panic!("the leader restarts an obsolete snapshot"),
             (last, Some(0)) if last == new => world.reached("started over"),
             other => panic!("the leader mixes up two transfers: {other:?}"),
         }
