@@ -46,6 +46,10 @@ pub use {
 #[doc(no_inline)]
 pub use bytes::Bytes;
 
+// For `biglock-udp`.
+#[doc(hidden)]
+pub use biglock_base::buffer;
+
 #[doc(inline)]
 pub use {
     biglock_base::Time,

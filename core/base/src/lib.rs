@@ -1,6 +1,8 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod buffer;
 pub mod codec;
 #[doc(hidden)]
 pub mod cow_map;

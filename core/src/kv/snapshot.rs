@@ -6,6 +6,7 @@
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::sync::Arc;
 
+use biglock_base::buffer::reserve_towards;
 use biglock_base::cow_map::CowMap;
 use bytes::Bytes;
 
@@ -110,12 +111,14 @@ fn read_bytes(input: &mut Input<'_>, max: u64) -> io::Result<Vec<u8>> {
     if length > max {
         return Err(malformed(Malformed::Nonsense));
     }
-    let mut bytes = Vec::with_capacity(length.min(BLOCK as u64) as usize);
-    input.take(length).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 != length {
-        return Err(malformed(Malformed::Truncated));
+    let mut bytes = Vec::new();
+    while (bytes.len() as u64) < length {
+        let block = (length - bytes.len() as u64).min(BLOCK as u64);
+        reserve_towards(&mut bytes, block as usize, length);
+        if input.take(block).read_to_end(&mut bytes)? as u64 != block {
+            return Err(malformed(Malformed::Truncated));
+        }
     }
-    bytes.shrink_to_fit();
     Ok(bytes)
 }
 

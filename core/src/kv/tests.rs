@@ -1,6 +1,7 @@
 //! The store without a node: the effect of each command, the encoding, and the snapshots.
 
 mod costs;
+mod memory;
 
 use std::collections::BTreeMap;
 use std::error::Error;

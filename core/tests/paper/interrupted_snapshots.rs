@@ -236,6 +236,16 @@ fn a_follower_that_has_lost_only_the_end_of_its_part_resumes_it() {
     assert_eq!(transfer.cluster.raft(1).snapshots_sent(), [transfer.first]);
 }
 
+/// The follower keeps this buffer as its latest snapshot.
+#[test]
+fn a_snapshot_that_is_received_into_memory_has_no_spare_capacity() {
+    let mut transfer = Transfer::after(0, false);
+    transfer.finish(|_| ());
+    let data = transfer.cluster.raft(3).snapshot().unwrap().data.clone();
+    drop(transfer);
+    assert_eq!(data.try_into_mut().unwrap().capacity(), SNAPSHOT_BYTES);
+}
+
 #[test]
 fn a_silent_follower_stops_delaying_compaction() {
     // The acknowledged chunks, the silence in election timeouts, and whether the leader compacts.

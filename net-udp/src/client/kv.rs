@@ -1,5 +1,6 @@
 //! A client for the key-value store of Biglock.
 
+use biglock::buffer::reserve_towards;
 use biglock::codec;
 use biglock::kv::{Command, KeyPage, KvStore, Reply};
 use bytes::Bytes;
@@ -171,8 +172,9 @@ impl KvClient {
                 if part.is_empty() {
                     break;
                 }
-                let needed = (size - offset).min(part.len() as u64);
-                value.extend_from_slice(&part[..needed as usize]);
+                let needed = (size - offset).min(part.len() as u64) as usize;
+                reserve_towards(&mut value, needed, size);
+                value.extend_from_slice(&part[..needed]);
             }
             if digest(&value) == expected {
                 return Ok(Some(value.into()));

@@ -61,6 +61,15 @@ fn a_long_value_is_read_as_it_was_at_one_moment() {
 }
 
 #[test]
+fn a_value_that_is_read_in_parts_has_no_spare_capacity() {
+    let store = KvStore::new();
+    long_value(&store, 1);
+    let (_node, mut client) = start(&store, kv_reader(store.clone()));
+    let value = client.get("long").unwrap().unwrap();
+    assert_eq!(value.try_into_mut().unwrap().capacity(), MAX_LONG + 3);
+}
+
+#[test]
 fn the_reader_of_an_earlier_release_is_recognised() {
     let store = KvStore::new();
     long_value(&store, 1);

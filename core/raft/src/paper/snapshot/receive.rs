@@ -1,5 +1,6 @@
 //! A follower receives the leader's snapshot and installs it (InstallSnapshot, figure 13).
 
+use biglock_base::buffer::reserve_towards;
 use bytes::Bytes;
 
 use crate::paper::snapshot::Snapshots;
@@ -263,6 +264,8 @@ impl Snapshots {
         let bytes = if is_next { chunk.bytes } else { Bytes::new() };
         let length = bytes.len() as u64;
         if self.stored_length.is_none() {
+            let announced = incoming.partial.head.length;
+            reserve_towards(&mut incoming.data, bytes.len(), announced);
             incoming.data.extend_from_slice(&bytes);
             incoming.partial.received += length;
             let written = incoming.partial.received;
