@@ -133,6 +133,7 @@ fn a_piped_backup_that_breaks_off_fails_and_is_refused() {
     cluster.nodes.clear();
     let orphan = orphan.wait_with_output().expect("it ends");
     assert_failed(&orphan, "cannot take a backup");
+    assert_failed(&orphan, "its log names the cause");
     let stream = [&first[..], &orphan.stdout].concat();
     let checked = with_input(&["restore", "-", "--check"], &stream);
     assert_failed(&checked, "is truncated");

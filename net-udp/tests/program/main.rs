@@ -30,6 +30,7 @@ mod scripts;
 mod service;
 mod settings;
 mod stop;
+mod timeout_advice;
 mod trace;
 mod two_node_move;
 mod upgrade;

@@ -1,5 +1,6 @@
 //! The subcommands that talk to a running cluster.
 
+mod advice;
 mod backup;
 mod cluster;
 mod keys;

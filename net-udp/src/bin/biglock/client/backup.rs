@@ -12,6 +12,7 @@ use biglock_udp::ClientError;
 use indicatif::DecimalBytes;
 use serde_json::json;
 
+use super::advice;
 use super::cluster::Cluster;
 use crate::output::{note, print_line};
 use crate::progress::Progress;
@@ -44,7 +45,9 @@ impl Backup {
 
 /// Runs `biglock backup`.
 pub fn backup(args: &Backup) -> anyhow::Result<ExitCode> {
-    let (node, info) = take(args).context("cannot take a backup")?;
+    let (node, info) = take(args)
+        .map_err(advice::for_backup)
+        .context("cannot take a backup")?;
     let (Position { index, term }, bytes) = (info.last, info.length);
     let file = args.file.to_string_lossy();
     let result = if args.cluster.json {
@@ -81,7 +84,8 @@ fn take(args: &Backup) -> anyhow::Result<(NodeId, BackupInfo)> {
     let mut client = args.cluster.connect()?;
     note(format_args!("waiting for a snapshot"));
     let timeout = Duration::from_millis(args.snapshot_timeout_ms);
-    let remote = client.client().backup(timeout)?;
+    let remote = client.client().backup(timeout);
+    let remote = remote.map_err(|why| advice::for_start_of_backup(&args.cluster, why))?;
     let (node, length) = (remote.node(), remote.length());
     let input = Progress::of(remote, Some(length), args.is_piped())?;
     let saved = if args.is_piped() {

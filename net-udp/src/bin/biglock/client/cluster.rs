@@ -21,8 +21,9 @@ use crate::value_parsers::{self, Server, Servers};
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Cluster")]
 pub struct Cluster {
-    /// Addresses of cluster nodes, with or without their node IDs; at least one of them must be
-    /// running, e.g. `1=127.0.0.1:7001,2=node-2.example:7002` or `store.example:7001`
+    /// Addresses of cluster nodes, with or without their node IDs, e.g.
+    /// `1=127.0.0.1:7001,2=node-2.example:7002` or `store.example:7001`. List all nodes, because a
+    /// read through a single node can time out while that node lags behind
     #[arg(long, value_name = "[ID=]ADDR", global = true)]
     servers: Vec<Servers>,
     /// The cluster number; must match `biglock node --cluster`
@@ -83,7 +84,7 @@ impl Cluster {
         let servers = self.servers();
         ensure!(
             !servers.is_empty(),
-            "--servers is missing: name at least one running node, \
+            "--servers is missing: list the nodes of the cluster, \
              e.g. --servers 1=127.0.0.1:7001,2=127.0.0.1:7002"
         );
         value_parsers::check_list(&servers, None).map_err(|why| anyhow!("--servers: {why}"))?;

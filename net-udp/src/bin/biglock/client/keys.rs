@@ -10,6 +10,7 @@ use biglock_udp::{ClientError, Swapped};
 use serde::Serialize;
 use serde_json::json;
 
+use super::advice;
 use super::cluster::Cluster;
 use crate::errors::{Negative, report_success, with_effect};
 use crate::output::{print_json, print_report};
@@ -84,17 +85,18 @@ const KEY_AND_VALUE: &str = "key and value together have";
 /// Adds the operation and the key to an error, and rewords size errors for command-line users.
 /// `counted` starts the message for [`ClientError::TooLarge`], for example "the key has".
 fn explain<T>(
-    answer: Result<T, ClientError>,
+    answer: Result<T, impl Into<anyhow::Error>>,
     verb: &str,
     key: &str,
     counted: &str,
 ) -> anyhow::Result<T> {
-    let answer = answer.map_err(|error| match error {
-        ClientError::TooLarge {
+    let answer = answer.map_err(Into::into);
+    let answer = answer.map_err(|error| match error.downcast_ref() {
+        Some(&ClientError::TooLarge {
             size,
             limit,
             may_have_run,
-        } => {
+        }) => {
             let error = anyhow!(
                 "{counted} {size} bytes, but at most {limit} are accepted: shorten them; the limit \
                  is 16 MiB if every node is up and runs the latest release"
@@ -108,11 +110,11 @@ fn explain<T>(
                 error
             }
         }
-        ClientError::AnswerTooLarge { size } => anyhow!(
+        Some(ClientError::AnswerTooLarge { size }) => anyhow!(
             "the value is longer than the node can send ({size} bytes): upgrade every node, \
              or try again if it was being replaced"
         ),
-        other => other.into(),
+        _ => error,
     });
     // Truncate the key in the error message, because it may be very long.
     let start: String = key.chars().take(40).collect();
@@ -184,7 +186,9 @@ pub fn put(args: &Put) -> anyhow::Result<ExitCode> {
 /// Runs `biglock get`.
 pub fn get(args: &Get) -> anyhow::Result<ExitCode> {
     let Get { key, cluster } = args;
-    let value = explain(cluster.connect()?.get(key), "get", key, KEY)?;
+    let answer = cluster.connect()?.get(key);
+    let answer = answer.map_err(|why| advice::for_read(cluster, why));
+    let value = explain(answer, "get", key, KEY)?;
     if cluster.json {
         print_value(key, None, value.as_deref())?;
     } else if let Some(value) = &value {

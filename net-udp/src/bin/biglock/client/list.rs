@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use serde_json::json;
 
+use super::advice;
 use super::cluster::Cluster;
 use crate::output::{note, print_report};
 use crate::{dashes, shell};
@@ -42,6 +43,7 @@ pub fn list(args: &List) -> anyhow::Result<ExitCode> {
     let mut left = args.limit.map_or(usize::MAX, NonZeroUsize::get);
     loop {
         let page = client.keys(prefix, after.as_deref(), left.min(PAGE));
+        let page = page.map_err(|why| advice::for_read(&args.cluster, why));
         let page = page.context("cannot list the keys")?;
         print_report(|out| {
             page.keys.iter().try_for_each(|key| {

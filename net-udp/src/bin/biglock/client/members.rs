@@ -15,6 +15,7 @@ use biglock_udp::{Client, ClientError, NodeAddress, QueryError};
 use comfy_table::{Table, presets};
 use serde_json::json;
 
+use super::advice;
 use super::cluster::Cluster;
 use crate::errors::{self, TooLate, report_success, with_effect};
 use crate::output::{note, or_force, print_json, print_line};
@@ -94,12 +95,15 @@ pub fn members(args: &Members) -> anyhow::Result<ExitCode> {
     let mut kv = args.cluster.connect()?;
     let client = kv.client();
     match &args.action {
-        None => return print(list(client)?, args.cluster.json).map(|()| ExitCode::SUCCESS),
+        None => {
+            let listed = first_list(&args.cluster, client).context(CANNOT_LIST)?;
+            return print(listed, args.cluster.json).map(|()| ExitCode::SUCCESS);
+        }
         Some(Action::Add { node, force }) => return add(&args.cluster, client, node, *force),
         Some(Action::Move { node }) => relocate(&args.cluster, client, node)
             .with_context(|| format!("cannot move {} to {}", node.id, node.addr))?,
         Some(Action::Remove { id, force }) => {
-            remove(client, NodeId(*id), *force)
+            remove(&args.cluster, client, NodeId(*id), *force)
                 .with_context(|| format!("cannot remove node {id}"))?;
         }
     }
@@ -115,8 +119,17 @@ fn hint(cluster: &Cluster, action: &str, node: &Peer) -> String {
 /// The members and the leader.
 type List = (BTreeMap<NodeId, MemberInfo>, Option<NodeId>);
 
+const CANNOT_LIST: &str = "cannot list the members";
+
+/// Reads the members as a command's first request, when the client knows only `--servers`.
+fn first_list(cluster: &Cluster, client: &mut Client) -> anyhow::Result<List> {
+    let listed = client.members();
+    listed.map_err(|why| advice::for_read(cluster, why))
+}
+
+/// Reads the members after a change.
 fn list(client: &mut Client) -> anyhow::Result<List> {
-    client.members().context("cannot list the members")
+    client.members().context(CANNOT_LIST)
 }
 
 fn print((members, leader): List, in_json: bool) -> anyhow::Result<()> {
@@ -143,8 +156,8 @@ fn print((members, leader): List, in_json: bool) -> anyhow::Result<()> {
 
 /// Removes a member, or prints a note if `id` is not one. Membership is checked first, because
 /// afterwards a removed node looks the same as a node that was never a member.
-fn remove(client: &mut Client, id: NodeId, force: bool) -> anyhow::Result<()> {
-    if !client.members()?.0.contains_key(&id) {
+fn remove(cluster: &Cluster, client: &mut Client, id: NodeId, force: bool) -> anyhow::Result<()> {
+    if !first_list(cluster, client)?.0.contains_key(&id) {
         note(format_args!("{id} is not a member: nothing was changed"));
         return Ok(());
     }
@@ -162,7 +175,7 @@ fn change(client: &mut Client, change: Change, force: bool) -> anyhow::Result<()
 /// Changes a member's address. Prints a reminder if the node is not listening there yet.
 fn relocate(cluster: &Cluster, client: &mut Client, node: &Peer) -> anyhow::Result<()> {
     let (id, addr) = (node.id, &node.addr);
-    let (members, _) = client.members()?;
+    let (members, _) = first_list(cluster, client)?;
     ensure!(
         members.contains_key(&id),
         "it is not a member: add it with {}; a node that was removed needs a new ID and a new \
@@ -237,7 +250,7 @@ fn make_voter(
     force: bool,
 ) -> anyhow::Result<()> {
     let (id, addr) = (node.id, &node.addr);
-    let (members, _) = client.members()?;
+    let (members, _) = first_list(cluster, client)?;
     let known = members.get(&id);
     let address = addr.to_string();
     let learner = Change::AddLearner { id, address };
