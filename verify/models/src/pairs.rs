@@ -31,7 +31,7 @@
 //! | `pairs-stalled-reads` | snapshots replace a file that a thread is about to read |
 //! | `pairs-udp-late-copies` | delayed duplicates of an earlier client's requests, on one thread |
 //! | `pairs-udp-*events` | the transport's own events, with each other and with requests |
-//! | `pairs-udp-*` | each kind of request with each thread of the transport |
+//! | `pairs-udp-*` | each kind of request with the apply thread, the sender, a timeout or a stop |
 //! | `pairs-table` | none; it fails if a public method is missing from `calls` |
 //!
 //! Some pairs are omitted. Two calls that both need the leader are not paired on a non-leader,

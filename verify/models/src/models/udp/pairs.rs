@@ -1,12 +1,13 @@
-//! Generated models that race each kind of client request against each other event: a loop
-//! iteration of another thread, a timeout, or the shutdown of the node or its transport.
+//! Generated models that race each kind of client request against one event: a loop iteration of
+//! the apply thread or the sender, a timeout, or the shutdown of the node or its transport.
 //!
 //! Two requests cannot race directly, because a single thread receives them all. Instead, an
 //! earlier request leaves work for the other threads, which then race with the receiver.
 //!
 //! [`events`] races the transport's own events, such as the end of a DNS lookup, with each other
 //! and with the requests. After every race, [`service`] checks that the node still serves clients,
-//! and [`end`] checks that a single stop ends all threads of the transport.
+//! and [`end`] checks that the transport's threads exit after a single stop. A stop races with only
+//! one operation at a time, and never with a request to the failure detector.
 
 mod cluster;
 mod events;
@@ -42,7 +43,7 @@ const PAIRS: Model = Model {
 pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "pairs-udp-leader",
-        property: "a leader answers each request, beside each thread and after each other request",
+        property: "a leader answers each request that races with an event or follows a request",
         size: Size::Larger,
         goals: &["apply turn", "sender turn", "a copy"],
         body: |world| run(world, State::Leader, |_| true),

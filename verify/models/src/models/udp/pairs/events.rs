@@ -1,9 +1,9 @@
-//! Races every two of the transport's events that run on different threads. The arrival of each
+//! Races every two of the transport's [`EVENTS`] that run on different threads. The arrival of each
 //! kind of request is also an event.
 //!
 //! Every race is judged by the same properties. Unless the transport has stopped:
 //! - The racing requests get valid replies, and the racing messages arrive once.
-//! - The reply to a linearizable request is [not stale](super::reads).
+//! - A leader's reads and member lists are [not stale](super::reads).
 //! - A node with keys refuses a replay of any datagram that it has received.
 //! - The node sends to each member whose address is known, and signs with its current key.
 //! - It answers retried requests, and sends a new backup.
@@ -276,8 +276,10 @@ pub(super) const FOLLOWERS: [Setting; 5] = [
 /// Selects events by their name.
 type Selection = fn(&str) -> bool;
 
-/// The pairs of the default run. Each group of events races in the cheapest setting that has the
-/// state which they share: addresses, tickets, requests, a backup or the result of a read.
+/// The pairs of the default run. Each row selects events that use the same part of the transport's
+/// state: addresses, tickets, requests, a backup or the result of a read. To keep the search short,
+/// they race only in a setting that is just rich enough to have that state. For example, tickets
+/// need a node with keys, and a backup needs a leader.
 #[rustfmt::skip]
 const MAIN: [(Setting, Selection); 6] = [
     (Setting::follower(false, Duration::ZERO), is_of_members),

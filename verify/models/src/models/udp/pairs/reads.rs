@@ -1,5 +1,5 @@
-//! Checks that the reply to a linearizable request reflects every change that was complete before
-//! its read barrier.
+//! Checks that the result of a read and the member list reflect every change that was complete
+//! before the request's read barrier. A backup has a read barrier too, but is not checked here.
 //!
 //! A follower can learn of a committed change at any time until it passes the barrier, and the
 //! transport cannot tell when the change was committed. So the transport must not read any part of
