@@ -26,8 +26,9 @@ pub fn remedy(error: impl Display) -> Option<&'static str> {
     }
 }
 
-/// The remedy for a failed write that a running node warns about, unless the disk is the likely
-/// cause. Covers the limit on file descriptors too.
+/// Returns the advice for a running node's warning about a failed write, if `error` reports a lack
+/// of write access or a limit on file descriptors. For any other error it returns `None`, and the
+/// caller advises checking the disk instead.
 pub fn remedy_for_warning(error: impl Display) -> Option<&'static str> {
     remedy(&error).or_else(|| descriptor_limit::remedy(&error))
 }

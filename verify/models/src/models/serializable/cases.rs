@@ -176,10 +176,10 @@ fn in_state(origin: &Origin, singles: &[Trial]) -> Vec<Case> {
         .filter(|it| it.is_split() || it.is_turn_with_io() || it.has_waited())
     {
         for sequence in &*sequences {
-            // A sequence is several inputs that run without interruption. Whether `single` races
-            // with this one follows the first three rows of the module's table:
-            // - If `single` is split (it takes the lock again without I/O in between), it always
-            //   does, because any sequence could run between its critical sections.
+            // A sequence is several inputs that run without interruption. Three kinds of single
+            // input race with sequences:
+            // - A split input (one that takes the lock again without I/O in between) races with
+            //   every sequence, because any of them could run between its critical sections.
             // - A background thread's turn with I/O must appear atomic. It skips sequences with a
             //   timeout, because the speed of the I/O may rightly decide their outcome.
             // - A membership change that waits races only with sequences that have a timeout.
