@@ -16,7 +16,6 @@
 //! so a missing record is always detected. All values are encoded by [`codec`], with numbers in
 //! network byte order. Current releases only read these formats, so they never change.
 
-use biglock_base::buffer::reserve_towards;
 use biglock_base::codec::{self, Malformed};
 use biglock_raft::{Entry, NodeId, Position, Snapshot, SnapshotHead, Stored, Term};
 use redb::{Database, ReadOnlyTable, ReadableDatabase, TableDefinition, TableError, TableHandle};
@@ -141,7 +140,10 @@ fn read_snapshot(table: Table<u64>) -> Result<Option<Snapshot>, Problem> {
             let what = format!("chunk {number} of the snapshot is missing");
             return Err(Problem::Damaged(what));
         }
-        reserve_towards(&mut data, block.value().len(), head.length);
+        if number == HEAD + 1 {
+            // One allocation, limited in case the length is damaged.
+            data.reserve_exact(head.length.min(MAX_RECORD as u64) as usize);
+        }
         data.extend_from_slice(block.value());
     }
     let (found, length) = (data.len() as u64, head.length);
