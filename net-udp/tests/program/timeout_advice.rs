@@ -10,7 +10,7 @@ use biglock_udp::codec::{self, AnyAsk, ClientReply, MemberInfo, Outcome, SAFE_DA
 use crate::cluster::Silent;
 use crate::process::{Ended, run_until};
 
-const LIST_ALL: &str = "if the cluster has more nodes, list them all";
+const LIST_ALL: &str = "unless it covers all nodes, list them all";
 const SEE_LOG: &str = "a node may have exited, in which case its log names the cause";
 const DETAILED: &str = "--detailed-exit-codes";
 

@@ -7,14 +7,15 @@ use biglock_udp::{ClientError, LastResponse};
 
 use super::cluster::Cluster;
 
-const LIST_ALL: &str = "--servers has only one address (if the cluster has more nodes, list them \
-    all, so that a read can avoid a node that lags behind or is down)";
+const LIST_ALL: &str = "--servers has only one address (unless it covers all nodes, list them all, \
+    so that a read can avoid a node that lags behind or is down)";
 const SEE_LOG: &str = "a node may have exited, in which case its log names the cause";
 
 /// Advises listing all nodes if a read has timed out and `--servers` has only one address.
 ///
 /// A client learns the other members only after its first successful request. Until then, it has to
-/// wait for its only node, even if that is a lagging follower in a healthy cluster.
+/// wait for its only node, even if that is a lagging follower in a healthy cluster. The advice is
+/// conditional, because the address may be that of a single-node cluster, or a name for all nodes.
 pub fn for_read(cluster: &Cluster, error: impl Into<anyhow::Error>) -> anyhow::Error {
     let error = error.into();
     match heard(&error) {
@@ -37,7 +38,8 @@ pub fn for_backup(error: anyhow::Error) -> anyhow::Error {
 /// Applies [`for_read`] to an error of `Client::backup`, which begins by reading the member list.
 ///
 /// The error does not say which step failed. So this selects the responses of a lagging follower,
-/// and not, for example, the "busy" of a node that is writing its snapshot.
+/// and not, for example, the "busy" of a node that is writing its snapshot. A node that is too slow
+/// with the first chunk responds like a lagging follower, and then gets this advice needlessly.
 pub fn for_start_of_backup(cluster: &Cluster, error: ClientError) -> anyhow::Error {
     let error = error.into();
     match heard(&error) {
