@@ -230,10 +230,16 @@ fn a_follower_that_has_lost_only_the_end_of_its_part_resumes_it() {
     transfer.wait(MAX * 2);
     let mut reply = transfer.answer_loss_check();
     if let Body::SnapshotReply { received, .. } = &mut reply.body {
-        *received -= 1;
+        *received = 100;
     }
+    transfer.link.clear();
     transfer.cluster.arrive(reply);
-    assert_eq!(transfer.cluster.raft(1).snapshots_sent(), [transfer.first]);
+    transfer.route();
+    let resent = transfer.link.iter().find_map(|sent| match &sent.body {
+        Body::InstallSnapshot { chunk, .. } => Some((chunk.last, chunk.offset)),
+        _ => None,
+    });
+    assert_eq!(resent, Some((transfer.first, 100)));
 }
 
 /// The follower keeps this buffer as its latest snapshot.

@@ -123,11 +123,11 @@ pub fn salvage_in(
 /// the end of their predecessors.
 ///
 /// A restart may copy the last write of a segment into a new one. If nothing is left of the new
-/// segment, the original is the only copy of that write. The original is still ignored in two
-/// cases, in which the later records might not continue it:
+/// segment, the original is the only copy of that write. Two rare cases remain as limits, in which
+/// salvage loses the write although its original is intact:
 ///
-/// - The new segment is empty, but a segment after it has an intact record.
-/// - The new segment's first record is intact, and only the copy is damaged.
+/// - The new segment has no intact record, but a segment after it has one.
+/// - The new segment's first record is intact, and the copy after that record is damaged.
 fn without_ruined_end<'a>(
     folder: &dyn Folder,
     mut segments: &'a [u64],
