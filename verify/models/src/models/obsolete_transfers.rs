@@ -88,12 +88,10 @@ fn silent_follower(world: &World) {
     let node = world.leader(with_files(&SnapshotFiles::default()), 1);
     let (outside, mut open) = (&mut Outside::claim("caller"), OpenSnapshots::default());
     let (old, new) = (at(1, 1), at(1, 2));
-    let reply = |received, round| {
+    let reply = |received, beat| {
         let mut message = world.acknowledged(3, 1, 1, 0);
-        let sent = Time::ZERO;
-        let (last, beat) = (old, HeartbeatRound { round, sent });
         message.body = Body::SnapshotReply {
-            last,
+            last: old,
             received,
             beat,
         };
@@ -104,7 +102,7 @@ fn silent_follower(world: &World) {
     // Node 3 has an empty log, and acknowledges one byte of the old snapshot.
     node.receive(outside, world.acknowledged(3, 1, 1, 0));
     node.transfer_turn(outside, &mut open).expect("it runs");
-    node.receive(outside, reply(1, 0));
+    node.receive(outside, reply(1, HeartbeatRound::default()));
     let proposed = world.propose_then(&node, outside, "a", Responder::promise().0);
     proposed.expect("it leads");
     node.receive(outside, world.acknowledged(2, 1, 1, new.index));
@@ -115,12 +113,14 @@ fn silent_follower(world: &World) {
         node.monitor().tick(outside, now);
         node.leader_turn(outside).expect("it runs");
     }
-    let round = node.monitor().enter(outside, "inspect", |state| {
-        state.raft.role().leading().expect("it leads").round
-    });
+    let mut raft = (node.monitor()).enter(outside, "inspect", |state| state.raft.clone());
+    let queued = raft.take_chunks_to_send().pop().map(|it| it.message.body);
+    let Some(Body::InstallSnapshot { beat: check, .. }) = queued else {
+        panic!("the leader sends no loss check");
+    };
     node.monitor().tick(outside, Time::ZERO + TIMEOUT * 300);
 
-    let late_reply = reply(if has_lost_part { 0 } else { 2 }, round);
+    let late_reply = reply(if has_lost_part { 0 } else { 2 }, check);
     world.thread_with(&node, "leader", |_, node, outside| {
         node.leader_turn(outside).expect("it runs");
     });
