@@ -1,4 +1,4 @@
-//! openraft 0.10 on tokio: three nodes in one process.
+//! openraft 0.10.2 on tokio: three nodes in one process.
 //!
 //! The setup follows the benchmark in openraft's repository (`benchmarks/minimal`). Unlike that
 //! benchmark by default, it proposes commands in batches, as the Biglock driver does.
@@ -36,7 +36,9 @@ impl openraft::RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Command, u64, ()>;
+    type Membership = openraft::impls::Membership<u64, ()>;
+    type MembershipEdit = openraft::impls::ChangeMembers<u64, ()>;
+    type Payload = EntryPayload<Command, Self::Membership>;
     type Entry = openraft::type_config::alias::DefaultEntryOf<Self>;
     type Responder<T>
         = openraft::impls::OneshotResponder<Self, T>
@@ -47,7 +49,7 @@ impl openraft::RaftTypeConfig for Types {
     where
         T: Send + 'static;
     type AsyncRuntime = openraft::impls::TokioRuntime;
-    type ErrorSource = openraft::AnyError;
+    type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
 /// Wraps a benchmark command to implement `Display`, which openraft requires.
@@ -100,7 +102,7 @@ impl MeasuredCluster for Cluster {
         let proposer = self.runtime.spawn(async move {
             while !window.is_over() {
                 let commands = window.open().map(|number| Command(command(number)));
-                let replies = leader.client_write_many(commands).await;
+                let replies = leader.client_write_many(commands, Default::default()).await;
                 let mut replies = replies.expect("a running node");
                 while let Some(reply) = replies.try_next().await.expect("a running node") {
                     window.reply(reply.expect("a leader").response);
