@@ -193,16 +193,13 @@ fn a_log_file_is_read_to_its_end_if_no_later_one_has_an_intact_record() {
 fn a_later_log_file_with_any_intact_record_supersedes_the_end_of_an_earlier_one() {
     let other = folder();
     fill(other.path(), &[log(1, 1, &["one"]), log(1, 2, &["stale"])]);
-    let (first_record, last_record) = (
-        |_: &[u8]| 20,
-        |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).unwrap(),
-    );
-    let table: [(fn(&[u8]) -> usize, &str); 2] = [(first_record, "one two"), (last_record, "one")];
-    for (damaged_offset, expected) in table {
+    for (harms_copy, expected) in [(false, "one two"), (true, "one")] {
         let folder = with_copied_write();
         fs::copy(other.path().join(FILE), folder.path().join(FILE)).unwrap();
         let mut bytes = fs::read(folder.path().join(COPY)).unwrap();
-        let at = damaged_offset(&bytes);
+        // The first record begins at offset 16, and the copy of write 2 ends the data.
+        let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+        let at = if harms_copy { last } else { 20 };
         bytes[at] ^= 1;
         fs::write(folder.path().join(COPY), bytes).unwrap();
         assert_eq!(salvage_damaged(folder.path()).3, expected);
