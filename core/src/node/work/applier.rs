@@ -289,9 +289,11 @@ impl<M: StateMachine> Applier<M> {
     /// the replicated state, so a snapshot must include them (dissertation, 6.3).
     fn snapshot(&mut self, index: u64) -> Result<Bytes, RestoreError> {
         let state = self.machine.try_snapshot().map_err(no_snapshot(index))?;
-        // The node keeps this buffer, and `concat` allocates exactly its length.
-        let sessions = encode_sessions(&self.sessions);
-        Ok([sessions.as_slice(), &state].concat().into())
+        let mut data = encode_sessions(&self.sessions);
+        // The node keeps this buffer, so it must not double past its length.
+        data.reserve_exact(state.len());
+        data.extend_from_slice(&state);
+        Ok(data.into())
     }
 
     fn freeze(&mut self, head: SnapshotHead) -> Result<ApplyResult, RestoreError> {
