@@ -20,8 +20,8 @@ pub struct Sizes {
     pub longest_spare: u64,
     /// No effect. Kept because model checks written for earlier releases set it.
     pub longest_recycled: u64,
-    /// How much of a large file is truncated in each step of its deletion. The steps are 16 times as
-    /// large while the obsolete files of a later snapshot are waiting behind that file.
+    /// How much of a large file is truncated in each step of its deletion. The steps are 16 times
+    /// as large while the obsolete files of a later snapshot are waiting behind that file.
     pub freed: u64,
     /// No effect. Kept for compatibility.
     pub freed_when_idle: u64,

@@ -10,10 +10,10 @@ use super::pace::Pacer;
 use crate::disk::files::{File, Folder, ignore_missing};
 use crate::disk::shared::Shared;
 
-/// How many normal steps one [`Step::CatchUp`] replaces. The factor is fixed, so that no backlog
-/// makes a single step long enough to cause an election. Obsolete files can therefore still pile
-/// up if the log and the snapshots keep growing by more than such a step frees (16 MiB by default)
-/// in the time that the step takes.
+/// How many normal steps one [`Step::CatchUp`] replaces. The factor does not grow with the
+/// backlog, because a much larger step could outlast an election timeout. Obsolete files can
+/// therefore still pile up if, during each such step, the log and the snapshots grow by more than
+/// the step frees (16 MiB by default).
 const CATCH_UP_FACTOR: u64 = 16;
 
 /// How much of a file one truncation frees.
