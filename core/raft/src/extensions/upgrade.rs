@@ -19,7 +19,7 @@ pub(crate) mod state_version;
 use std::collections::BTreeMap;
 
 use super::identity::remember;
-use crate::{Body, LongMessages, Message, NodeId, Position, Raft, Term};
+use crate::{Body, ClusterId, LongMessages, Message, NodeId, Position, Raft, Term};
 
 /// A leader's query about a member's supported version or identity, or the reply to such a query.
 ///
@@ -107,7 +107,7 @@ impl Raft {
         let (from, term) = (reply.from, self.term());
         let cluster = self.ext.identities.cluster()?;
         let upgrades = &mut self.ext.upgrades;
-        if matches!(reply.body, Body::PreVoteReply { attempt, .. } if attempt == cluster.0) {
+        if answers_release_check(&reply, cluster) {
             remember(&mut upgrades.earlier_release, from, term);
             let held = upgrades.held.remove(&from);
             return held.filter(|held| self.contradiction(held).is_none());
@@ -119,4 +119,17 @@ impl Raft {
         self.send_termless(from, Body::PreVote { attempt, last });
         None
     }
+
+    /// If `message` shows that its sender runs an older release, returns the reply that was held
+    /// back for that sender.
+    pub(super) fn reply_confirmed_by(&self, message: &Message) -> Option<&Message> {
+        let cluster = self.ext.identities.cluster()?;
+        let held = self.ext.upgrades.held.get(&message.from);
+        held.filter(|_| answers_release_check(message, cluster))
+    }
+}
+
+/// Whether `message` answers a release check from `cluster`, and has no cluster ID itself.
+fn answers_release_check(message: &Message, cluster: ClusterId) -> bool {
+    matches!(message.body, Body::PreVoteReply { attempt, .. } if attempt == cluster.0)
 }

@@ -107,6 +107,18 @@ impl Raft {
         Some(message)
     }
 
+    /// Predicts which message will pass the identity check when `message` is received, without
+    /// changing any state. That is usually `message` itself, and `None` if it may be meant for
+    /// another cluster or data directory. The answer to a release check is replaced by the reply
+    /// that was held back for that check.
+    #[doc(hidden)]
+    pub fn admitted<'a>(&'a self, message: &'a Message) -> Option<&'a Message> {
+        if self.refuses_address(message) {
+            return self.reply_confirmed_by(message);
+        }
+        Some(message)
+    }
+
     /// Whether to reject `message` because it may be meant for another cluster or data directory.
     pub(crate) fn refuses_address(&self, message: &Message) -> bool {
         match &message.body {
