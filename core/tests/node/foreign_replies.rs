@@ -156,16 +156,23 @@ fn only_a_member_with_a_higher_term_explains_a_lost_leader() {
 }
 
 #[test]
-fn a_foreign_reply_in_the_same_batch_does_not_replace_the_explanation() {
-    let bench = leader();
-    let batch = [(3, OWN, TERM + 1), (2, OTHER, TERM + 2)].map(|(from, cluster, term)| Message {
+fn a_foreign_message_in_the_same_batch_does_not_replace_the_explanation() {
+    let message = |from: u64, term: u64, body: Body| Message {
         from: NodeId(from),
         to: NodeId(1),
         term: Term(term),
-        body: addressed(cluster, stale()),
-    });
-    let inbox = bench.wire.inbox();
-    inbox.deliver_all(&mut Outside::claim("receiver"), batch.into());
-    settle(&bench.node);
-    assert_eq!(leader_loss(&bench), Some(LeaderLoss::HigherTerm(NodeId(3))));
+        body,
+    };
+    // An identity query has no cluster ID, so a node answers it without adopting its term.
+    let identity_query = Body::ReadIndex { read: u64::MAX - 1 };
+    for foreign in [addressed(OTHER, stale()), stale(), identity_query] {
+        let bench = leader();
+        let own = message(3, TERM + 1, addressed(OWN, stale()));
+        let batch = vec![own, message(2, TERM + 2, foreign.clone())];
+        let inbox = bench.wire.inbox();
+        inbox.deliver_all(&mut Outside::claim("receiver"), batch);
+        settle(&bench.node);
+        let expected = Some(LeaderLoss::HigherTerm(NodeId(3)));
+        assert_eq!(leader_loss(&bench), expected, "{foreign:?}");
+    }
 }

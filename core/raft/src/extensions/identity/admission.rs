@@ -108,11 +108,14 @@ impl Raft {
     }
 
     /// Predicts which message will pass the identity check when `message` is received, without
-    /// changing any state. That is usually `message` itself, and `None` if it may be meant for
-    /// another cluster or data directory. The answer to a release check is replaced by the reply
-    /// that was held back for that check.
+    /// changing any state. That is usually `message` itself. It is `None` if the message may be
+    /// meant for another cluster or data directory, or only serves to exchange identities. The
+    /// answer to a release check is replaced by the reply that was held back for that check.
     #[doc(hidden)]
     pub fn admitted<'a>(&'a self, message: &'a Message) -> Option<&'a Message> {
+        if matches!(message.body, Body::Introduction(_)) || message.body.is_identity_query() {
+            return None;
+        }
         if self.refuses_address(message) {
             return self.reply_confirmed_by(message);
         }
