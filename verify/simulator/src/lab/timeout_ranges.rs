@@ -22,6 +22,10 @@ const ROUND_TRIPS: [u32; 4] = [1, 20, 100, 400];
 /// The number of clusters that are simulated for each test case.
 const RUNS: u32 = 4;
 
+/// The number of clusters for a test case whose first [`RUNS`] clusters were too slow on average.
+/// Each split vote doubles the timeouts, so a rare series of them can dominate so small a sample.
+const RUNS_IN_DOUBT: u32 = 16;
+
 #[derive(Clone, Copy, Debug)]
 struct Cell {
     range: (u32, u32),
@@ -61,8 +65,13 @@ fn cells_with_seeds(seed: u64) -> Vec<(Cell, Vec<u64>)> {
 
 fn check(cells: &[(Cell, Vec<u64>)]) {
     let judge = |(cell, seeds): &(Cell, Vec<u64>)| {
-        let times = seeds.iter().map(|&seed| cell.time_without_leader(seed));
-        let mean = times.sum::<Duration>() / RUNS;
+        let mut mean = cell.mean_time_without_leader(seeds);
+        if mean >= cell.limit() {
+            // Keep the slow runs in the sample, so that one that never elects a leader still fails.
+            let (mut random, mut seeds) = (fastrand::Rng::with_seed(seeds[0]), seeds.clone());
+            seeds.extend((RUNS..RUNS_IN_DOUBT).map(|_| random.u64(..)));
+            mean = cell.mean_time_without_leader(&seeds);
+        }
         (mean >= cell.limit()).then(|| format!("{mean:.1?}: {cell:?}"))
     };
     let wrong: Vec<String> = cells.iter().filter_map(judge).collect();
@@ -101,9 +110,16 @@ impl Cell {
         6 * self.shortest() + 40 * self.round_trip * MILLI
     }
 
-    /// Measures the time until a new leader commits an entry. Gives up after `RUNS × limit`,
-    /// because this run alone then puts the mean over the limit.
-    fn time_without_leader(&self, seed: u64) -> Duration {
+    /// Simulates one cluster for each seed. A run gives up once it alone puts the mean over the
+    /// limit.
+    fn mean_time_without_leader(&self, seeds: &[u64]) -> Duration {
+        let runs = seeds.len() as u32;
+        let time = |&seed: &u64| self.time_without_leader(seed, runs * self.limit());
+        seeds.iter().map(time).sum::<Duration>() / runs
+    }
+
+    /// Measures the time until a new leader commits an entry, but at most `longest`.
+    fn time_without_leader(&self, seed: u64, longest: Duration) -> Duration {
         let mut sim = self.machines(seed);
         if self.is_failover {
             // Give node 1 a head start while the network is still fast, so that it wins the first
@@ -111,7 +127,7 @@ impl Cell {
             sim.start(NodeId(1));
             sim.run_for(self.shortest() / 2);
             sim.start_all();
-            assert!(sim.run_until(RUNS * self.limit(), |sim| sim.last_committed() > 0));
+            assert!(sim.run_until(longest, |sim| sim.last_committed() > 0));
             sim.run_for(self.shortest() / 2);
         }
         let delay = self.round_trip * MILLI / 2;
@@ -125,7 +141,7 @@ impl Cell {
             sim.start_all();
         }
         let (begin, committed) = (sim.now(), sim.last_committed());
-        sim.run_until(RUNS * self.limit(), |sim| sim.last_committed() > committed);
+        sim.run_until(longest, |sim| sim.last_committed() > committed);
         sim.now().since(begin)
     }
 
