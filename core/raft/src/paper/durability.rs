@@ -176,6 +176,7 @@ impl Raft {
         self.count_own_vote();
         self.acknowledge_written();
         self.count_own_entries();
+        events::write_ended(self);
     }
 
     /// The messages that may be sent now, in order.
