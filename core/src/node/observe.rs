@@ -5,6 +5,7 @@
 pub(super) mod commit_latency;
 pub(super) mod disk;
 pub(super) mod events;
+pub(super) mod held_commits;
 pub(super) mod leader;
 pub(super) mod log;
 pub(super) mod lost_logs;

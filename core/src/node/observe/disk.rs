@@ -8,6 +8,7 @@ use std::time::Duration;
 use biglock_base::time::micros;
 use serde::{Deserialize, Serialize};
 
+use super::held_commits::{HeldCommits, Sample};
 use super::lost_logs::LostLogs;
 use crate::raft::{Message, NodeId, Raft, WriteId};
 use crate::{StorageError, Time};
@@ -53,6 +54,9 @@ pub enum DiskCondition {
     /// Three writes in a row took more than 100 ms each, or the disk is recovering from a hang. It
     /// counts as healthy again three seconds after the last slow write. If the last two writes were
     /// both slow, it must also complete a fast write first.
+    ///
+    /// A leader's disk is also slow while it keeps holding back commits, because it cannot keep up
+    /// with the followers' disks. In that case, transfer the leadership to another node.
     Slow,
     /// The node has been waiting for the disk for more than a second.
     Hung,
@@ -78,6 +82,10 @@ pub(crate) enum DiskEvent {
     Hangs(Duration),
     IsSlow(Duration),
     Recovered,
+    /// This leader's disk keeps holding back commits.
+    HoldsBackCommits,
+    /// The disk has stopped holding back commits, perhaps because the node no longer leads.
+    ReleasesCommits,
     /// A read found corrupt data. Contains the storage's error message.
     Damaged(String),
     Replaced,
@@ -91,7 +99,8 @@ pub(crate) enum DiskEvent {
     FollowerLostLog(NodeId),
 }
 
-/// Tracks corrupt data, lack of disk space, and followers that have stopped acknowledging entries.
+/// Tracks corrupt data, lack of disk space, commits that wait for the leader's disk, and followers
+/// that have stopped acknowledging entries.
 #[derive(Default)]
 pub(crate) struct DiskProblems {
     failed_reads: u64,
@@ -104,6 +113,7 @@ pub(crate) struct DiskProblems {
     /// The followers that have stalled, and have not caught up since.
     stalled: BTreeSet<NodeId>,
     pub(crate) lost_logs: LostLogs,
+    held_commits: HeldCommits,
     events: Vec<DiskEvent>,
 }
 
@@ -142,6 +152,12 @@ impl DiskProblems {
         }
     }
 
+    /// Queues an event if this leader's disk has begun or ceased to hold back commits. A leader
+    /// calls this with every heartbeat.
+    pub(crate) fn check_commits(&mut self, now: Time, sample: Sample) {
+        self.events.extend(self.held_commits.sample(now, sample));
+    }
+
     /// Queues an event for each follower that has just stalled or recovered. A leader calls this
     /// with every heartbeat.
     pub(crate) fn check_followers(&mut self, raft: &Raft, now: Time) {
@@ -165,8 +181,13 @@ impl DiskProblems {
         if self.is_replacing {
             self.check_replacement(raft);
         }
-        if !self.stalled.is_empty() && raft.role().leading().is_none() {
-            self.stalled.clear();
+        if raft.role().leading().is_none() {
+            if !self.stalled.is_empty() {
+                self.stalled.clear();
+            }
+            if let Some(event) = self.held_commits.reset() {
+                self.events.push(event);
+            }
         }
         events.append(&mut self.events);
     }
@@ -183,7 +204,13 @@ impl DiskProblems {
     }
 
     /// Returns `status` with the fields for corruption, disk space and stalled followers filled in.
-    pub(crate) fn add_to(&self, status: DiskStatus, raft: &Raft) -> DiskStatus {
+    /// An otherwise healthy disk counts as slow while it holds back commits.
+    pub(crate) fn add_to(&self, mut status: DiskStatus, raft: &Raft) -> DiskStatus {
+        if let Some(write) = self.held_commits.reported()
+            && status.condition == DiskCondition::Healthy
+        {
+            (status.condition, status.delay) = (DiskCondition::Slow, write);
+        }
         DiskStatus {
             failed_reads: self.failed_reads,
             damaged: self.is_replacing || raft.has_damage(),

@@ -97,6 +97,12 @@ impl DiskWatch {
         self.update(now);
     }
 
+    /// How long the log write in progress has taken so far. Zero if there is none.
+    pub(super) fn writing_for(&self, now: Time) -> Duration {
+        self.write
+            .map_or(Duration::ZERO, |write| now.since(write.began))
+    }
+
     /// Starts timing a sequence of `count` I/O operations by the transfer thread. The sequence
     /// begins with reading `bytes` bytes of snapshot chunks, for which extra time is allowed.
     pub(super) fn accesses_begin(&mut self, now: Time, count: usize, bytes: usize) {
