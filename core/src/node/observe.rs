@@ -12,6 +12,7 @@ pub(super) mod lost_logs;
 pub(super) mod measures;
 mod member_lists;
 pub(super) mod metrics;
+mod stalled_followers;
 pub(super) mod status;
 pub(super) mod trace;
 pub(crate) mod wiring;

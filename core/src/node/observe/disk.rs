@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::held_commits::{HeldCommits, Sample};
 use super::lost_logs::LostLogs;
+use super::stalled_followers::StalledFollowers;
 use crate::raft::{Message, NodeId, Raft, WriteId};
 use crate::{StorageError, Time};
 
@@ -32,7 +33,7 @@ pub struct DiskStatus {
     /// copy of the data.
     pub damaged: bool,
     /// On a leader: the members that respond, but went three seconds without acknowledging a new
-    /// entry and have not caught up since.
+    /// entry and have not caught up since. A member that falls silent is no longer listed.
     pub stalled_followers: BTreeSet<NodeId>,
     /// Whether the latest snapshot attempt ran out of disk space. The log grows until a snapshot
     /// succeeds. Not serialized.
@@ -72,10 +73,6 @@ impl fmt::Display for DiskCondition {
     }
 }
 
-/// The leader warns about a lagging follower that keeps responding, but has acknowledged no new
-/// entries for this long.
-const STALLED: Duration = Duration::from_secs(3);
-
 /// The start or end of a disk problem, to be logged once the lock is released.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DiskEvent {
@@ -110,8 +107,7 @@ pub(crate) struct DiskProblems {
     replacement_write: Option<WriteId>,
     lacks_room: bool,
     abandoned_snapshots: u64,
-    /// The followers that have stalled, and have not caught up since.
-    stalled: BTreeSet<NodeId>,
+    stalled: StalledFollowers,
     pub(crate) lost_logs: LostLogs,
     held_commits: HeldCommits,
     events: Vec<DiskEvent>,
@@ -161,17 +157,13 @@ impl DiskProblems {
     /// Queues an event for each follower that has just stalled or recovered. A leader calls this
     /// with every heartbeat.
     pub(crate) fn check_followers(&mut self, raft: &Raft, now: Time) {
-        let members = raft.members();
-        self.stalled.retain(|&id| members.contains(id));
-        for id in members.ids().filter(|&id| id != raft.id()) {
-            if raft.stalled_for(id, now) >= STALLED {
+        self.stalled.retain_members(raft);
+        for id in raft.members().ids() {
+            match self.stalled.check(raft, id, now) {
                 // Do not warn again about a follower that was already reported for losing entries.
-                let is_new =
-                    self.stalled.insert(id) && self.lost_logs.remaining(raft, id).is_none();
-                self.events
-                    .extend(is_new.then_some(DiskEvent::FollowerStalls(id)));
-            } else if raft.keeps_up(id, now) && self.stalled.remove(&id) {
-                self.events.push(DiskEvent::FollowerRecovered(id));
+                Some(DiskEvent::FollowerStalls(_))
+                    if self.lost_logs.remaining(raft, id).is_some() => {}
+                event => self.events.extend(event),
             }
         }
     }
@@ -182,9 +174,7 @@ impl DiskProblems {
             self.check_replacement(raft);
         }
         if raft.role().leading().is_none() {
-            if !self.stalled.is_empty() {
-                self.stalled.clear();
-            }
+            self.stalled.clear();
             if let Some(event) = self.held_commits.reset() {
                 self.events.push(event);
             }
@@ -214,7 +204,7 @@ impl DiskProblems {
         DiskStatus {
             failed_reads: self.failed_reads,
             damaged: self.is_replacing || raft.has_damage(),
-            stalled_followers: self.stalled.clone(),
+            stalled_followers: self.stalled.ids(),
             lacks_room: self.lacks_room,
             abandoned_snapshots: self.abandoned_snapshots,
             ..status
