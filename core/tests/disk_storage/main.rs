@@ -16,6 +16,7 @@ mod lagging_registry;
 mod log_reader;
 mod obsolete_parts;
 mod one_position;
+mod replay;
 mod running;
 mod salvage;
 mod scripted;

@@ -4,6 +4,7 @@ pub(super) mod index;
 pub(super) mod reader;
 pub(super) mod record;
 pub(crate) mod recovery;
+pub(super) mod replayed;
 pub(crate) mod segment;
 pub(crate) mod state;
 pub(crate) mod write_numbers;

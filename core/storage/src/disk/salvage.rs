@@ -22,6 +22,7 @@
 //! indexes are below the printed range.
 
 use std::io::{self, Read};
+use std::iter;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ use biglock_raft::{Entry, HardState, Members, NodeId, Position, Suffix, Term};
 use super::error::{other_owner, refused, unknown_format, unreadable, unwritable};
 use super::files::{Folder, RealFolder};
 use super::log::record::{self, HEADER};
+use super::log::replayed::compact_clones;
 use super::log::segment::{self, Segment};
 use super::log::state::{Change, State};
 use super::log::write_numbers::{self, WriteNumbers};
@@ -292,7 +294,7 @@ impl Scan {
             let last = (first + entries.len() as u64).saturating_sub(1);
             self.last = last.max(self.snapshot.index);
             self.truncate_from(first);
-            self.append(first, entries.iter().cloned().collect());
+            self.append(first, compact_clones(&entries).collect());
         }
         self.drop_replaced(self.snapshot);
     }
@@ -391,27 +393,29 @@ impl Scan {
     ) -> io::Result<()> {
         let (term, voted_for) = (self.term.max(snapshot.term), None);
         let hard_state = HardState { term, voted_for };
-        let mut changes = vec![Change {
+        let start = Change {
             hard_state,
             founders: self.founders.clone(),
             snapshot: Some(snapshot).filter(|last| last.index > 0),
             log: None,
-        }];
+        };
+        // Each record is built only when it is written, so that the log is not in memory twice.
         let firsts = (snapshot.index + 1..).step_by(ENTRIES_PER_RECORD);
-        for (part, first) in entries.chunks(ENTRIES_PER_RECORD).zip(firsts) {
+        let parts = entries.chunks(ENTRIES_PER_RECORD).zip(firsts);
+        let changes = iter::once(start).chain(parts.map(|(part, first)| {
             let entries = part.to_vec().into();
-            changes.push(Change {
+            Change {
                 hard_state,
                 founders: None,
                 snapshot: None,
                 log: Some(Suffix { first, entries }),
-            });
-        }
+            }
+        }));
         for &first in segments {
             folder.remove(&segment::name(first))?;
         }
         // Empty `biglock.writes`, because its write numbers do not apply to the new log.
         folder.create(write_numbers::FILE)?;
-        Segment::create(folder, &State::new(id), &changes).map(drop)
+        Segment::create(folder, &State::new(id), changes).map(drop)
     }
 }
