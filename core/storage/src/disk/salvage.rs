@@ -121,8 +121,8 @@ pub fn salvage_in(
     }))
 }
 
-/// Returns `segments` up to the last one that has any intact record. Only these segments supersede
-/// the end of their predecessors.
+/// Returns `segments` up to the last one that has any intact record. Salvage stops reading a
+/// segment where the next one begins, but only if that next segment is in the returned list.
 ///
 /// A restart may copy the last write of a segment into a new one. If nothing is left of the new
 /// segment, the original is the only copy of that write. Two rare cases remain as limits, in which
