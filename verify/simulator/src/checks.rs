@@ -53,6 +53,9 @@ pub(super) struct Checks {
     /// Whether to run the [lookahead checks](super::lookahead), which try hypothetical events on
     /// clones of the nodes.
     pub(super) looks_ahead: bool,
+    /// Whether to skip the comparison of each step and message with the specification. It hashes
+    /// every command on every node, which is too slow for tests that write gigabytes.
+    pub(super) skips_specification: bool,
     /// Whether the nodes run a user's state machine instead of the key-value store. Its snapshots
     /// cannot be compared byte by byte, because equal states may be encoded differently.
     pub(super) has_service: bool,
@@ -127,7 +130,11 @@ impl Checks {
     pub(super) fn after_section(&mut self, seen: &mut Seen, node: &NodeState, disk: &Disk) {
         let (raft, known) = (&node.raft, self.last_committed());
         let stopped = node.stopped().is_some();
-        disk.inspect(|stored| self.invariants.check_section(raft, stopped, stored));
+        if self.skips_specification {
+            self.invariants.committed.learn(raft, seen.commit);
+        } else {
+            disk.inspect(|stored| self.invariants.check_section(raft, stopped, stored));
+        }
         if raft.commit() != seen.commit {
             let is_new_term = seen
                 .learned

@@ -82,6 +82,8 @@ struct Contents {
     was_full: bool,
     /// Whether the I/O of the snapshot and transfer threads hangs. Log writes are not affected.
     files_hang: bool,
+    /// The throughput of log writes, in bytes per second. `None` if their size does not matter.
+    throughput: Option<u64>,
 }
 
 impl Disk {
@@ -182,6 +184,21 @@ impl Disk {
         let mut contents = self.contents();
         contents.room = room;
         contents.was_full |= room.is_some();
+    }
+
+    /// Limits the throughput of log writes that begin from now on.
+    pub(super) fn limit_throughput(&self, bytes_per_second: u64) {
+        self.contents().throughput = Some(bytes_per_second);
+    }
+
+    /// How long the entries of `batch` take to write, in addition to the disk's latency.
+    pub(super) fn time_to_write(&self, batch: &Batch) -> Duration {
+        let Some(throughput) = self.contents().throughput else {
+            return Duration::ZERO;
+        };
+        let entries = batch.log.iter().flat_map(|log| &log.entries);
+        let bytes: usize = entries.map(Entry::size).sum();
+        Duration::from_nanos(bytes as u64 * 1_000_000_000 / throughput)
     }
 
     /// Sets whether the I/O of the snapshot and transfer threads hangs. Log writes continue, as if

@@ -10,6 +10,9 @@ use biglock::{Entry, Message};
 
 use super::network::is_reply;
 
+/// How many bytes a leader may commit ahead of its own disk, unless a test overrides the limit.
+pub(super) const MAX_UNWRITTEN: usize = 32 << 20;
+
 /// The optional features of a simulated machine. Most are off by default, to suit the MIT 6.824 lab
 /// tests, which count messages and entries.
 #[derive(Clone, Debug)]
@@ -26,6 +29,9 @@ pub(super) struct Features {
     /// The maximum number of log bytes to keep in memory; older entries are read back from the
     /// disk. Applies only if the disk has a snapshot store.
     pub(super) log_memory: Option<usize>,
+    /// Overrides how many bytes a leader may commit ahead of its own disk. Applies only if the node
+    /// reads entries back from the disk.
+    pub(super) max_unwritten: Option<usize>,
     /// If set, user code runs only on the apply thread, and a busy follower's apply thread pauses
     /// for this long between jobs.
     pub(super) apply_pause: Option<Duration>,
@@ -50,6 +56,7 @@ impl Default for Features {
             receives_together: false,
             addresses_replies: true,
             log_memory: Some(2048),
+            max_unwritten: None,
             apply_pause: None,
             file_time: None,
             checks_files: false,

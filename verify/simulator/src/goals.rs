@@ -28,6 +28,7 @@ goals! {
         Backup,
         Bookmarks,
         Confirmation,
+        DelayedCommit,
         EntriesFromDisk,
         FailedCommand,
         ForeignReply,

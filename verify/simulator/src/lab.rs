@@ -12,6 +12,7 @@
 //! | [`disk_faults`], [`network_faults`], [`mixed_faults`] | faults that the course omits |
 //! | [`degraded`] | service while disks are damaged or hang |
 //! | [`giving_way`] | when a leader steps down for a hung log, hung files or its state machine |
+//! | [`slow_leader`] | a leader whose disk is slower than its followers' |
 //! | [`narrow_links`] | links with limited bandwidth and a bounded queue |
 //! | [`succession`] | failover latency with the default settings |
 //! | [`timeout_ranges`] | elections with narrow and wide ranges of timeouts |
@@ -47,6 +48,7 @@ mod retired;
 pub mod rsm;
 mod sample;
 pub mod seeds;
+pub mod slow_leader;
 pub mod succession;
 pub mod swarm;
 pub mod timeout_ranges;
@@ -178,6 +180,10 @@ macro_rules! lab_suite {
             giving_way {
                 every_combination_of_hung_parts 1,
                 a_voter_that_returns_ends_the_patience 2,
+            }
+            slow_leader {
+                every_combination_of_load_and_event 1,
+                only_a_lasting_delay_is_reported 1,
             }
             narrow_links {
                 a_snapshot_is_sent_once 3,

@@ -42,6 +42,7 @@ mod checks;
 mod chosen_seeds;
 mod client;
 mod clock;
+mod commit_delay;
 mod compat;
 mod diagram;
 mod disk;
@@ -552,7 +553,9 @@ impl Context {
 
     /// Checks a message and hands it to the network. `stored` is the term on the sender's disk.
     fn send(&mut self, message: Message, stored: Term) {
-        self.checks.invariants.check_send(&message, stored);
+        if !self.checks.skips_specification {
+            self.checks.invariants.check_send(&message, stored);
+        }
         self.mix(message.to.0 ^ message.term.0 << 8);
         if let Some(sent) = &mut self.sent {
             sent.push((self.now, message.clone()));

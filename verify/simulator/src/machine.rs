@@ -32,6 +32,7 @@ use self::preemption::Preempted;
 use super::callers::Callers;
 use super::checks::{Awaited, Seen};
 use super::clock::Drifting;
+use super::commit_delay::hands_over;
 use super::disk::Disk;
 use super::features::Features;
 use super::foreign_node::ForeignNode;
@@ -452,12 +453,14 @@ impl Machine {
         context: &mut Context,
         body: impl FnOnce(&mut NodeState, Time) -> T,
     ) -> T {
+        let max_unwritten = self.max_unwritten();
         let node = self.node.as_mut().expect("a node that runs");
         let before = node.shared.digest();
         let awaited = Awaited::of(&node.shared);
         let (end, commit) = (node.shared.raft.log().last(), node.shared.raft.commit());
         let was_paused = node.shared.raft.pauses_snapshots();
         let was_leader = matches!(node.shared.raft.role(), Role::Leader(_));
+        let handed_over = hands_over(&node.shared.raft);
         let result = body(&mut node.shared, self.clock.at(context.now));
         if was_leader {
             node.note_step_down();
@@ -492,6 +495,7 @@ impl Machine {
         context
             .checks
             .after_section(&mut node.seen, &node.shared, &self.disk);
+        context.check_commit_delay(&node.shared.raft, max_unwritten, commit, handed_over);
         result
     }
 
@@ -545,7 +549,8 @@ impl Machine {
                 if faults.instant {
                     return self.finish_write(context, writing);
                 }
-                let ends = context.now + between(&mut context.random, &faults.latency);
+                let latency = between(&mut context.random, &faults.latency);
+                let ends = context.now + latency + self.disk.time_to_write(&writing.write.batch);
                 context.at(ends, Event::Node(self.id, self.boot, NodeEvent::Written));
                 node.writing = Some(writing);
             }

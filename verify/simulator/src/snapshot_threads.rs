@@ -14,6 +14,7 @@ use biglock::raft::{
 use biglock::{NodeId, Position, SnapshotStore, StorageError, Stored, Time};
 use biglock_spec::invariants::enforce;
 
+use super::features::MAX_UNWRITTEN;
 use super::goals::Reached;
 use super::machine::{Machine, Thread};
 use super::pairs::Ingredient;
@@ -116,8 +117,20 @@ impl Machine {
                 raft.read_log_from_disk();
                 raft.limit_log_memory_to(bytes);
             }
+            if let Some(bytes) = self.features.max_unwritten {
+                raft.limit_unwritten_commits_to(bytes);
+            }
         }
         raft
+    }
+
+    /// How many bytes this node may commit ahead of its own disk while it leads.
+    pub(super) fn max_unwritten(&self) -> usize {
+        if self.disk.has_store() && self.features.log_memory.is_some() {
+            self.features.max_unwritten.unwrap_or(MAX_UNWRITTEN)
+        } else {
+            usize::MAX
+        }
     }
 
     /// Runs a state machine job. For `Job::RestoreStored`, reads the snapshot from its file.

@@ -26,6 +26,8 @@ const SEEDS: &[(&str, u64)] = &[
     // Skipped, because each simulates about a thousand clusters. `cargo test` runs them instead.
     ("giving_way::every_combination", 0),
     ("timeout_ranges::", 0),
+    // Skipped, because each simulates gigabytes of writes. `cargo test` runs them instead.
+    ("slow_leader::", 0),
 ];
 
 /// The tests of the default run, each with its fixed seeds. Most of the time goes to the swarm

@@ -230,7 +230,7 @@ impl Swarm {
 
     fn new_features(&mut self) -> Features {
         let long = LongMessages::new(2 * self.shared.max_payload, 3 * self.shared.max_payload);
-        Features {
+        let mut features = Features {
             ordered_succession: self.shared.ordered_succession || self.one_in(2),
             process_checks: self.shared.process_checks,
             long_messages: self.shared.long_messages.then_some(long),
@@ -242,11 +242,15 @@ impl Swarm {
                 }
                 _ => self.choose(&[None, Some(100), Some(500), Some(2000)]),
             },
+            max_unwritten: None,
             apply_pause: Some(Duration::from_millis(self.choose(&[2, 10]))),
             file_time: Some(self.up_to(&[1, 8, 40])),
             scrambles_snapshots: true,
             checks_files: !self.one_in(4),
             preemption: (!self.one_in(4) && !self.faults_last).then(|| self.up_to(&[1, 5, 25])),
-        }
+        };
+        // The real limits for the log in memory and for unwritten commits are equal too.
+        features.max_unwritten = features.log_memory;
+        features
     }
 }
