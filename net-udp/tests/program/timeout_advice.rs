@@ -10,7 +10,7 @@ use biglock_udp::codec::{self, AnyAsk, ClientReply, MemberInfo, Outcome, SAFE_DA
 use crate::cluster::Silent;
 use crate::process::{Ended, run_until};
 
-const LIST_ALL: &str = "unless it covers all nodes, list them all";
+const LIST_ALL: &str = "list them too, so that a read can avoid a node that lags behind or is down";
 const SEE_LOG: &str = "a node may have exited, in which case its log names the cause";
 const DETAILED: &str = "--detailed-exit-codes";
 
@@ -67,7 +67,7 @@ fn time_out(args: &[&str], servers: impl ToString, cause: &str) -> Ended {
     run_until(&[args, &options].concat(), cause)
 }
 
-/// Checks the exit status, and that the message has exactly this advice.
+/// Checks the exit status, and that the message has exactly this advice, at its end.
 #[track_caller]
 fn check(ended: Ended, status: i32, advice: Option<&str>) {
     ended.exited_with(status, &["no answer within"]);
@@ -75,6 +75,8 @@ fn check(ended: Ended, status: i32, advice: Option<&str>) {
         let expected = usize::from(advice == Some(known));
         assert_eq!(ended.stderr.matches(known).count(), expected, "{ended:?}");
     }
+    let is_last = advice.is_none_or(|advice| ended.stderr.trim_end().ends_with(advice));
+    assert!(is_last, "{ended:?}");
 }
 
 #[test]

@@ -1,15 +1,16 @@
 //! Adds advice to a timeout, based on what only the binary knows: the command and its flags.
 //!
-//! The advice is context of the error. The [`ClientError`] stays in the error chain, because it
-//! determines the exit status.
+//! The advice is context of the error, but is printed after the cause. The [`ClientError`] stays in
+//! the error chain, because it determines the exit status.
 
 use biglock_udp::{ClientError, LastResponse};
 
 use super::cluster::Cluster;
+use crate::errors::Advice;
 
-const LIST_ALL: &str = "--servers has only one address (unless it covers all nodes, list them all, \
-    so that a read can avoid a node that lags behind or is down)";
-const SEE_LOG: &str = "a node may have exited, in which case its log names the cause";
+const LIST_ALL: &str = "Note that --servers has only one address: if the cluster has nodes at \
+    other addresses, list them too, so that a read can avoid a node that lags behind or is down";
+const SEE_LOG: &str = "Note that a node may have exited, in which case its log names the cause";
 
 /// Advises listing all nodes if a read has timed out and `--servers` has only one address.
 ///
@@ -21,7 +22,7 @@ pub fn for_read(cluster: &Cluster, error: impl Into<anyhow::Error>) -> anyhow::E
     match heard(&error) {
         // The node is serving the read, but the data takes too long to arrive.
         Some(LastResponse::RequestInTransit(_) | LastResponse::AnswerInTransit(_)) => error,
-        Some(_) if cluster.servers().len() == 1 => error.context(LIST_ALL),
+        Some(_) if cluster.servers().len() == 1 => error.context(Advice(LIST_ALL)),
         _ => error,
     }
 }
@@ -30,7 +31,7 @@ pub fn for_read(cluster: &Cluster, error: impl Into<anyhow::Error>) -> anyhow::E
 /// snapshot exits, usually before it has sent the error to the client.
 pub fn for_backup(error: anyhow::Error) -> anyhow::Error {
     match heard(&error) {
-        Some(LastResponse::Nothing) => error.context(SEE_LOG),
+        Some(LastResponse::Nothing) => error.context(Advice(SEE_LOG)),
         _ => error,
     }
 }
