@@ -7,8 +7,8 @@
 
 /// Makes room for `additional` more bytes in a buffer whose final length should be `announced`.
 ///
-/// The capacity doubles through `announced / 4` and `announced / 2`, and ends exactly at
-/// `announced`. It is never more than twice the bytes that are needed now.
+/// The new capacity is the smallest of `announced`, `announced / 2`, `announced / 4` and so on that
+/// holds the bytes needed now. So it is at most twice those bytes, and ends exactly at `announced`.
 pub fn reserve_towards(buffer: &mut Vec<u8>, additional: usize, announced: u64) {
     let needed = buffer.len() + additional;
     if needed <= buffer.capacity() {
