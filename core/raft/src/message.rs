@@ -269,8 +269,9 @@ impl fmt::Display for Message {
                 write!(f, ": {answer}")
             }
             Body::AppendEntries { prev, entries, .. } if !entries.is_empty() => {
-                let first = prev.index + 1;
-                let last = prev.index + entries.len() as u64;
+                // The message may be invalid, so the sums may not fit into 64 bits.
+                let first = u128::from(prev.index) + 1;
+                let last = u128::from(prev.index) + entries.len() as u128;
                 write!(f, ": {first} to {last}")
             }
             Body::AppendReply { answer, .. } => match answer {

@@ -28,6 +28,13 @@ fn append(index: u64, many: usize) -> Body {
     }
 }
 
+/// A message is logged before it is validated, so it may have any index.
+#[test]
+fn entries_beyond_the_highest_index_are_shown_without_overflow() {
+    let text = text_of(append(u64::MAX, 2));
+    assert!(text.ends_with(": 18446744073709551616 to 18446744073709551617"));
+}
+
 #[test]
 fn a_message_shows_its_name_term_receiver_and_main_field() {
     let beat = HeartbeatRound::default();
