@@ -27,18 +27,23 @@
 use std::cell::{Cell, RefCell};
 
 use bincode::config::{BigEndian, Configuration, Fixint, Limit, NoLimit};
+use bincode::de::read::{Reader, SliceReader};
+use bincode::de::{BorrowDecode, Decoder, DecoderImpl};
 use bincode::error::DecodeError;
 use bincode::serde::{
-    borrow_decode_from_slice, decode_from_slice, encode_into_slice, encode_into_std_write,
-    encode_to_vec,
+    BorrowCompat, borrow_decode_from_slice, decode_from_slice, encode_into_slice,
+    encode_into_std_write, encode_to_vec,
 };
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, Deserializer, Error, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use self::bounded::NO_CAP;
 use self::layout::with_either_layout;
 
+#[doc(hidden)]
+pub mod bounded;
 #[doc(hidden)]
 pub mod layout;
 #[cfg(test)]
@@ -167,9 +172,14 @@ pub fn value_length<T: DeserializeOwned, const LIMIT: usize>(
 pub fn decode_shared<T: DeserializeOwned, const LIMIT: usize>(
     bytes: &Bytes,
 ) -> Result<T, Malformed> {
-    let _ = WHOLE.try_with(|whole| whole.replace(bytes.clone()));
     let read = || all_of(bytes, borrow_decode_from_slice(bytes, limited::<LIMIT>()));
-    let value = with_either_layout(read, read);
+    sharing(bytes, || with_either_layout(read, read))
+}
+
+/// Runs `decode`, during which [`read_bytes`] returns slices of `bytes` instead of copies.
+fn sharing<T>(bytes: &Bytes, decode: impl FnOnce() -> T) -> T {
+    let _ = WHOLE.try_with(|whole| whole.replace(bytes.clone()));
+    let value = decode();
     let _ = WHOLE.try_with(RefCell::take);
     value
 }
@@ -245,12 +255,48 @@ const fn limited<const LIMIT: usize>() -> Configuration<BigEndian, Fixint, Limit
 }
 
 fn all_of<T>(bytes: &[u8], read: Result<(T, usize), DecodeError>) -> Result<T, Malformed> {
-    let (value, length) = read.map_err(|why| match why {
-        DecodeError::UnexpectedEnd { .. } => Malformed::Truncated,
-        _ => Malformed::Nonsense,
-    })?;
+    let (value, length) = read.map_err(malformed)?;
     if length < bytes.len() {
         return Err(Malformed::Trailing);
     }
     Ok(value)
+}
+
+/// Decodes a value that may claim no more than `cap` bytes, and no more than `bytes` has.
+///
+/// bincode claims a string's length against its limit before it allocates the string. That limit is
+/// a constant, so this lowers it by claiming the unwanted part in advance. With fixed-width
+/// numbers, a value claims exactly the length of its encoding, so no valid input is rejected.
+fn read_bounded<'a, T: Deserialize<'a>>(bytes: &'a [u8], cap: usize) -> Result<T, Malformed> {
+    let allowed = cap.min(bytes.len());
+    let mut decoder = DecoderImpl::new(SliceReader::new(bytes), limited::<NO_CAP>(), ());
+    // This claim is within the limit, so it cannot fail.
+    let _ = decoder.claim_bytes_read(NO_CAP - allowed);
+    match BorrowCompat::borrow_decode(&mut decoder) {
+        Ok(BorrowCompat(value)) if decoder.reader().peek_read(1).is_none() => Ok(value),
+        Ok(_) => Err(Malformed::Trailing),
+        Err(why) => Err(classify(why, &mut decoder, cap - allowed)),
+    }
+}
+
+/// Converts an error of `decoder`, whose limit was `spare` bytes below the cap. A value that
+/// exceeds the input is truncated, unless it exceeds the cap too.
+#[cold]
+fn classify(why: DecodeError, decoder: &mut impl Decoder, spare: usize) -> Malformed {
+    // bincode keeps a refused claim in its count, unless the count would overflow. The count is
+    // private, but a claim of zero bytes shows whether it is within the limit.
+    if decoder.claim_bytes_read(0).is_err() {
+        decoder.unclaim_bytes_read(spare);
+        if decoder.claim_bytes_read(0).is_ok() {
+            return Malformed::Truncated;
+        }
+    }
+    malformed(why)
+}
+
+fn malformed(why: DecodeError) -> Malformed {
+    match why {
+        DecodeError::UnexpectedEnd { .. } => Malformed::Truncated,
+        _ => Malformed::Nonsense,
+    }
 }
