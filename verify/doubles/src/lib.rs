@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod altered;
 pub mod disk;
 mod storage;
 pub mod sweep;
@@ -24,5 +25,6 @@ pub mod udp;
 #[cfg(feature = "harnesses")]
 pub mod watchdog;
 
+pub use altered::altered;
 pub use storage::{HookedStorage, SharedStorage};
 pub use transport::HookedTransport;
