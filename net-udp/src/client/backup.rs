@@ -279,7 +279,7 @@ impl RemoteBackup<'_> {
         let (ask, node, begun) = (self.ask(self.chunk_length), self.node, self.requester.now());
         let outcome = self.requester.request(ask, Target::Only(node), until);
         let reply = match outcome.map_err(|why| why.having_sent(false))? {
-            Outcome::Value(reply) => biglock::codec::decode_within::<_, MAX_CONTENT>(&reply)?,
+            Outcome::Value(reply) => biglock::codec::bounded::decode_within(&reply, MAX_CONTENT)?,
             other => return Err(ClientError::of(other)),
         };
         match reply {

@@ -1,7 +1,7 @@
 //! A client for the key-value store of Biglock.
 
 use biglock::buffer::reserve_towards;
-use biglock::codec;
+use biglock::codec::bounded;
 use biglock::kv::{Command, KeyPage, KvStore, Reply};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -238,7 +238,7 @@ fn is_too_long(error: &ClientError) -> bool {
 }
 
 fn decode(reply: &[u8]) -> Result<Reply, ClientError> {
-    Ok(codec::decode_within::<Reply, { 2 * MAX_CONTENT }>(reply)?)
+    Ok(bounded::decode_within(reply, 2 * MAX_CONTENT)?)
 }
 
 fn nonsense(reply: &Reply) -> ClientError {

@@ -1,7 +1,7 @@
 //! Encodes and decodes messages that are too large for one datagram. The *content* of such a
 //! message is its whole encoding, before fragmentation or after reassembly.
 
-use biglock::codec::{append, decode_shared};
+use biglock::codec::{append, bounded};
 use biglock::raft::Body;
 use biglock::{Message, NodeId, Term};
 use bytes::{Buf, Bytes};
@@ -128,13 +128,8 @@ pub fn decode_content(content: Vec<u8>, from: NodeId, to: NodeId) -> Result<Cont
     }
 }
 
-/// Decodes one value with an allocation limit that grows with the payload size, so that a forged
-/// length field in a small payload cannot cause a huge allocation.
+/// Decodes one value of up to 64 MiB. A forged length field cannot allocate more than the payload's
+/// size.
 fn decode<T: DeserializeOwned>(payload: &Bytes) -> Result<T, Invalid> {
-    let value = match payload.len() {
-        0..=0xffff => decode_shared::<T, 0x4_0000>(payload),
-        0x1_0000..=0xf_ffff => decode_shared::<T, 0x40_0000>(payload),
-        _ => decode_shared::<T, 0x400_0000>(payload),
-    };
-    Ok(value?)
+    Ok(bounded::decode_shared(payload, 64 << 20)?)
 }

@@ -1,7 +1,7 @@
 //! What all datagrams have in common: the header, the size limits, and bounded decoding.
 
 use biglock::NodeId;
-use biglock::codec::{Malformed, TooLong, decode_shared, decode_within, encode_into};
+use biglock::codec::{Malformed, TooLong, bounded, encode_into};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,6 +24,10 @@ pub const STATUS_DATAGRAM: usize = SAFE_DATAGRAM;
 
 /// The length of the header, in bytes.
 pub const HEADER: usize = 18;
+
+/// A payload that claims more bytes than this is malformed rather than truncated, because no
+/// datagram is that large.
+const MAX_CLAIM: usize = 1 << 16;
 
 /// The kinds of datagrams.
 pub(super) mod kind {
@@ -122,29 +126,14 @@ pub(crate) fn cluster_of(datagram: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(*number))
 }
 
-/// Decodes one value with an allocation limit close to the payload size, so that a forged length
-/// field cannot cause a huge allocation. The limit is a const generic, hence the size classes.
+/// Decodes one value. A forged length field cannot allocate more than the payload's size.
 pub(super) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Invalid> {
-    let value = match payload.len() {
-        0..=256 => decode_within::<T, 256>(payload),
-        257..=1024 => decode_within::<T, 1024>(payload),
-        1025..=4096 => decode_within::<T, 4096>(payload),
-        4097..=16_384 => decode_within::<T, 16_384>(payload),
-        _ => decode_within::<T, 65_536>(payload),
-    };
-    Ok(value?)
+    Ok(bounded::decode_within(payload, MAX_CLAIM)?)
 }
 
 /// Like `decode`, but copies the payload once and returns the commands as slices of that copy,
 /// which avoids an allocation per command.
 pub(super) fn decode_together<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Invalid> {
     let payload = Bytes::copy_from_slice(payload);
-    let value = match payload.len() {
-        0..=256 => decode_shared::<T, 256>(&payload),
-        257..=1024 => decode_shared::<T, 1024>(&payload),
-        1025..=4096 => decode_shared::<T, 4096>(&payload),
-        4097..=16_384 => decode_shared::<T, 16_384>(&payload),
-        _ => decode_shared::<T, 65_536>(&payload),
-    };
-    Ok(value?)
+    Ok(bounded::decode_shared(&payload, MAX_CLAIM)?)
 }

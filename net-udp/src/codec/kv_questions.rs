@@ -4,7 +4,7 @@
 //! start with the byte 0xff, which never occurs in UTF-8. An older node treats such a query as a
 //! `get` of a missing key. The client can tell, because that result does not start with 0xff.
 
-use biglock::codec::{Malformed, decode, decode_within, encode};
+use biglock::codec::{Malformed, bounded, encode};
 use biglock::kv::{KvStore, Reply};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -49,7 +49,7 @@ pub(crate) fn encode_marked(value: &impl Serialize) -> Bytes {
 /// a plain `get` and its result.
 pub(crate) fn decode_marked<T: DeserializeOwned>(bytes: &[u8]) -> Option<Result<T, Malformed>> {
     let rest = bytes.strip_prefix(&[MARK])?;
-    Some(decode_within::<T, { 2 * MAX_CONTENT }>(rest))
+    Some(bounded::decode_within(rest, 2 * MAX_CONTENT))
 }
 
 /// Runs an encoded query against the store, and returns the encoded result. A `get` shares a large
@@ -72,7 +72,7 @@ pub(crate) fn answer(store: &KvStore, question: &[u8]) -> Joined {
 pub(crate) fn value_in(answer: &Bytes) -> Option<Bytes> {
     /// The encoded discriminant of [`Reply::Value`].
     const VALUE: u32 = 1;
-    match decode(answer) {
+    match bounded::decode(answer) {
         Ok((VALUE, Some(value))) => Some(answer.slice_ref(value)),
         _ => None,
     }
@@ -105,6 +105,26 @@ mod tests {
 
     use super::*;
     use crate::codec::{ClientReply, Outcome, answer_content, reply_content, request_of_reply};
+
+    #[test]
+    fn an_altered_question_allocates_no_more_than_its_length() {
+        let rng = &mut fastrand::Rng::with_seed(1);
+        let key = || "key".to_string();
+        let questions = [
+            Question::Keys {
+                prefix: key(),
+                after: Some(key()),
+                limit: 5,
+            },
+            Question::Digest { key: key() },
+        ];
+        for question in questions.iter().cycle().take(2000) {
+            let input = biglock_doubles::altered(rng, &encode_marked(question));
+            let heap = allocation_counter::measure(|| drop(decode_marked::<Question>(&input)));
+            // The margin is for the text of an error.
+            assert!(heap.bytes_max <= input.len() as u64 + 256, "{input:?}");
+        }
+    }
 
     #[test]
     fn a_shared_value_has_the_encoding_of_a_copied_one() {
