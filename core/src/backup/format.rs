@@ -191,7 +191,7 @@ impl<R: Read> Blocks<R> {
             return invalid(format!("the backup is truncated in its header: {REMEDY}"));
         }
         let mut hasher = Hasher::new();
-        let head = codec::decode::<Head>(&block[MAGIC.len() + 1..HEAD]);
+        let head = codec::bounded::decode::<Head>(&block[MAGIC.len() + 1..HEAD]);
         match head.ok().filter(|_| matches_checksum(&mut hasher, &block)) {
             None => invalid(format!("the backup is damaged in its header: {REMEDY}")),
             Some(head) => head.check().map(|()| Blocks {

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::codec::{self, Malformed};
+use crate::codec::{self, Malformed, bounded};
 
 /// A client command that operates on one key. The value of a missing key is `None`.
 ///
@@ -147,7 +147,7 @@ pub struct NotAReply(Malformed);
 impl Command {
     /// Reads the bytes that [`Bytes::from`] wrote.
     pub(super) fn decode(command: &[u8]) -> Result<Command, Malformed> {
-        codec::decode_within::<_, MAX_LENGTH>(command)
+        bounded::decode_within(command, MAX_LENGTH)
     }
 }
 
@@ -157,21 +157,21 @@ impl Reply {
     /// # Errors
     /// If the reply is not from a [`KvStore`](super::KvStore).
     pub fn decode(reply: &[u8]) -> Result<Reply, NotAReply> {
-        // The `MAX_LENGTH` limit guards against a corrupt length prefix, but `Append` can make a
-        // valid value larger than that. So skip the limit if the prefix equals the number of bytes
-        // that follow it. The prefix is at offset 5, after the `Reply` and `Option` tags.
+        // `Append` can make a valid value larger than `MAX_LENGTH`. So skip that limit if the
+        // value's length prefix equals the number of bytes that follow it. The prefix is at
+        // offset 5, after the `Reply` and `Option` tags.
         let claimed = reply.get(5..).and_then(<[u8]>::split_first_chunk);
         let is_whole =
             |(length, value): (&[u8; 8], &[u8])| u64::from_be_bytes(*length) == value.len() as u64;
         let decoded = if claimed.is_some_and(is_whole) {
-            codec::decode(reply)
+            bounded::decode(reply)
         } else {
-            codec::decode_within::<_, MAX_LENGTH>(reply)
+            bounded::decode_within(reply, MAX_LENGTH)
         };
         decoded.map_err(NotAReply)
     }
 }
 
-/// The largest length that a command or reply may claim. Without a limit, one wrong length could
-/// allocate all memory.
+/// The maximum length of an encoded command, in bytes. It must not change: every release treats a
+/// larger command as malformed, so a replica that applied one would diverge from the others.
 const MAX_LENGTH: usize = 64 << 20;

@@ -1,5 +1,7 @@
-//! The memory that loading a snapshot allocates. The tests measure the peak, because an allocator
-//! need not release anything when a buffer is shrunk afterwards.
+//! The memory that decoding a snapshot, a command or a reply allocates. The tests measure the peak,
+//! because an allocator need not release anything when a buffer is shrunk afterwards.
+
+use biglock_doubles::altered;
 
 use super::*;
 
@@ -42,5 +44,22 @@ fn a_length_that_is_only_announced_is_not_reserved() {
             assert_eq!(value, None);
             assert!(peak <= 3 * (length + BLOCK) + OVERHEAD, "{peak}, {length}");
         }
+    }
+}
+
+#[test]
+fn an_altered_command_or_reply_allocates_no_more_than_its_length() {
+    let rng = &mut fastrand::Rng::with_seed(1);
+    let replies = [Reply::Value(bytes("a")), Reply::Mismatch(bytes("b"))];
+    let mut all = Vec::from(one_of_each().map(Bytes::from));
+    all.extend(replies.map(|reply| Bytes::from(codec::encode(&reply))));
+    for valid in all.iter().cycle().take(4000) {
+        let input = altered(rng, valid);
+        let heap = allocation_counter::measure(|| {
+            drop(Command::decode(&input));
+            drop(Reply::decode(&input));
+        });
+        // The margin is for the text of an error.
+        assert!(heap.bytes_max <= input.len() as u64 + 256, "{input:?}");
     }
 }

@@ -216,7 +216,7 @@ pub(crate) fn never_replayed(raft: &Raft) -> u64 {
 /// Decodes saved notes for a log that ends at `last`. Returns no ranges if the notes are malformed,
 /// or if `folder` is known and they belong to another directory.
 fn decode_ranges(bytes: &[u8], folder: Option<StorageId>, last: u64) -> Vec<Range> {
-    let stored = codec::decode::<(StorageId, Vec<Range>)>(bytes).ok();
+    let stored = codec::bounded::decode::<(StorageId, Vec<Range>)>(bytes).ok();
     let own = stored.filter(|(owner, _)| folder.is_none_or(|folder| folder == *owner));
     let mut ranges = own.map_or(Vec::new(), |(_, ranges)| ranges);
     // Cut the ranges off at the end of the log. A node may apply an entry before writing it, so a
