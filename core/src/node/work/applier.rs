@@ -10,7 +10,7 @@ use super::bookmarks::{BookmarkWriter, Resumption};
 use super::command_notes::{CommandNotes, Unsaved};
 use super::command_watch::CommandWatch;
 use super::snapshot_data::{
-    WatchedFile, check_version, encode_sessions, read_sessions, split_sessions,
+    WatchedFile, check_sessions, check_version, encode_sessions, read_sessions, split_sessions,
 };
 use crate::node::{
     Applied, Bookmark, BoxError, FrozenSnapshot, RestoreError, StateMachine, StateMachineError,
@@ -323,6 +323,7 @@ impl<M: StateMachine> Applier<M> {
     pub fn restore_stored(&mut self, last: Position, data: &mut dyn Read) -> ApplyResult {
         let mut data = WatchedFile::new(data);
         let sessions = read_sessions(&mut data).and_then(|sessions| {
+            let sessions = check_sessions(sessions, last)?;
             self.machine.restore_from(&mut data)?;
             Ok(sessions)
         });
@@ -334,7 +335,7 @@ impl<M: StateMachine> Applier<M> {
     }
 
     fn restore(&mut self, snapshot: &Snapshot) -> Result<ApplyResult, RestoreError> {
-        let (sessions, state) = split_sessions(&snapshot.data)?;
+        let (sessions, state) = split_sessions(&snapshot.data, snapshot.last)?;
         self.machine.restore(state)?;
         self.end_restore(snapshot.last, sessions)
     }

@@ -15,6 +15,11 @@
 //! "the state machine belongs to another cluster". The node can no longer tell that state from one
 //! with writes that the recovery lost, so it does not overwrite it.
 
+#[cfg(test)]
+mod tests;
+
+use std::iter::once;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -156,12 +161,20 @@ fn read_bookmarks(all: &[Bytes]) -> Result<Option<(Place, Sessions)>, ResumeErro
 /// Applies one bookmark to the `state` built from the earlier ones. Returns `None` if the bookmark
 /// is malformed or out of sequence.
 fn apply_bookmark(state: Option<(Place, Sessions)>, bookmark: &[u8]) -> Option<(Place, Sessions)> {
-    let (place, content): (Place, Content) = codec::decode(bookmark).ok()?;
+    let (place, content): (Place, Content) = codec::bounded::decode(bookmark).ok()?;
     let before = state.as_ref().map_or(0, |(before, _)| before.last.index);
     let sessions = match content {
-        Content::Table(table) => split_sessions(&table).ok()?.0,
+        Content::Table(table) => split_sessions(&table, place.last).ok()?.0,
         Content::Changes { after, entries } => {
             let (_, mut sessions) = state.filter(|_| after == before)?;
+            // An index that is repeated or not applied yet could open a session twice.
+            let indexes = entries.iter().map(|(index, _)| *index);
+            let is_ascending = once(before)
+                .chain(indexes.clone())
+                .is_sorted_by(|a, b| a < b);
+            if !is_ascending || indexes.max() > Some(place.last.index) {
+                return None;
+            }
             for (index, entry) in &entries {
                 apply_entry(&mut sessions, *index, entry, Bytes::copy_from_slice).ok()?;
             }

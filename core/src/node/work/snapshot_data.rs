@@ -1,12 +1,16 @@
 //! Encodes and decodes snapshot data: a header, the client session table, and then the user's
 //! state.
 
+#[cfg(test)]
+pub(super) mod tests;
+
 use std::fmt;
 use std::io::{self, ErrorKind, Read, SeekFrom, Write};
 use std::sync::Arc;
 
 use biglock_storage::means_no_room;
 
+use crate::codec::bounded;
 use crate::node::{FrozenState, RestoreError, StateMachineError};
 use crate::raft::{RegistryAt, Sessions, SnapshotHead, StateVersion};
 use crate::{Position, SnapshotStore, StorageError, codec};
@@ -114,7 +118,8 @@ pub(crate) fn encode_sessions(sessions: &Sessions) -> Vec<u8> {
     [&head, table.as_slice()].concat()
 }
 
-/// Reads the header and the session table, leaving `data` at the start of the user's state.
+/// Reads the header and the session table, leaving `data` at the start of the user's state. Pass
+/// the table to [`check_sessions`] before applying entries to it.
 pub(crate) fn read_sessions(data: &mut dyn Read) -> Result<Sessions, RestoreError> {
     let unreadable = RestoreError::unreadable;
     let mut head = [0; HEAD];
@@ -128,12 +133,23 @@ pub(crate) fn read_sessions(data: &mut dyn Read) -> Result<Sessions, RestoreErro
     decode_sessions(version, &table)
 }
 
-/// Splits a snapshot in memory into the sessions and the user's state.
-pub(super) fn split_sessions(data: &[u8]) -> Result<(Sessions, &[u8]), RestoreError> {
+/// Splits a snapshot in memory, which ends at `last`, into the checked sessions and the user's
+/// state.
+pub(super) fn split_sessions(
+    data: &[u8],
+    last: Position,
+) -> Result<(Sessions, &[u8]), RestoreError> {
     let (head, rest) = data.split_first_chunk().ok_or_else(damaged)?;
     let (version, length) = read_head(*head)?;
     let (table, state) = rest.split_at_checked(length).ok_or_else(damaged)?;
-    Ok((decode_sessions(version, table)?, state))
+    let sessions = check_sessions(decode_sessions(version, table)?, last)?;
+    Ok((sessions, state))
+}
+
+/// Repairs or rejects a damaged table from a snapshot that ends at `last`. The storage's checksums
+/// do not cover damage that happened while the snapshot was sent.
+pub(super) fn check_sessions(sessions: Sessions, last: Position) -> Result<Sessions, RestoreError> {
+    sessions.checked(last.index).ok_or_else(damaged)
 }
 
 fn read_head(mut head: [u8; HEAD]) -> Result<(StateVersion, usize), RestoreError> {
@@ -149,13 +165,12 @@ fn read_head(mut head: [u8; HEAD]) -> Result<(StateVersion, usize), RestoreError
 }
 
 fn decode_sessions(version: StateVersion, table: &[u8]) -> Result<Sessions, RestoreError> {
-    // Decode with a size limit, because a corrupt length field could cause a huge allocation.
     if version >= StateVersion::REGISTRY {
-        let read = codec::decode_within::<(Sessions, Option<RegistryAt>), MAX_TABLE>(table);
+        let read = bounded::decode_within::<(Sessions, Option<RegistryAt>)>(table, MAX_TABLE);
         let (sessions, registry) = read.map_err(|_| damaged())?;
         return Ok(sessions.with_version(version).with_registry(registry));
     }
-    let sessions = codec::decode_within::<Sessions, MAX_TABLE>(table).map_err(|_| damaged())?;
+    let sessions: Sessions = bounded::decode_within(table, MAX_TABLE).map_err(|_| damaged())?;
     Ok(sessions.with_version(version))
 }
 

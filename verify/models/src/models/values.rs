@@ -35,9 +35,11 @@ fn apply(
     }
 }
 
+/// Takes a snapshot. Its index is above that of any entry, so that it can contain any session.
 fn snapshot_of(applier: &mut Applier<impl StateMachine>) -> Snapshot {
+    let (term, index) = (Term(1), u64::MAX);
     let job = Job::Snapshot {
-        last: Position::default(),
+        last: Position { term, index },
         time: Time::ZERO,
         members: Members::default(),
     };

@@ -179,6 +179,18 @@ impl Sessions {
         self.len() == 0
     }
 
+    /// Prepares a decoded table, which may be damaged, for the entries after index `applied`.
+    ///
+    /// Recomputes the total size of the replies, because no eviction could bring a false total
+    /// below the limit. Returns `None` if a session's index is above `applied`, because a later
+    /// entry could open that session again. The table holds plain indexes, without the offset.
+    #[doc(hidden)]
+    pub fn checked(mut self, applied: u64) -> Option<Sessions> {
+        self.bytes = self.open.sizes().map(|(_, size)| size).sum();
+        let is_possible = self.open.sizes().all(|(index, _)| index <= applied);
+        is_possible.then_some(self)
+    }
+
     /// Removes expired sessions. `time` is the timestamp of a log entry, not a local clock, so all
     /// nodes expire a session at the same entry.
     fn expire(&mut self, time: Time) {

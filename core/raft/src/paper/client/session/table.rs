@@ -74,6 +74,12 @@ impl Table {
         Some(session.bytes.0)
     }
 
+    /// The ID of each session, and the size of its replies in bytes.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = (u64, u64)> {
+        let sessions = self.sessions.iter();
+        sessions.map(|(&id, session)| (id, session.bytes.0))
+    }
+
     /// The session that expires first, and when.
     pub(crate) fn next_to_expire(&self) -> Option<(Time, u64)> {
         self.order.0.by_expiry.first().map(|(&next, ())| next)
