@@ -6,10 +6,8 @@ use std::process::Command;
 use crate::cluster::Cluster;
 use crate::process::{Program, until};
 
-#[test]
-fn the_documented_export_shows_a_dead_node_as_dead() {
-    let cluster = Cluster::reserve(1);
-    let at = &cluster.addresses[0];
+/// The manual's script that writes `file`.
+fn script_for(file: &str) -> String {
     // Not at compile time: the copy in which bugs are planted has no pages.
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring.md");
     let page = fs::read_to_string(page).expect("the page");
@@ -17,9 +15,15 @@ fn the_documented_export_shows_a_dead_node_as_dead() {
     let mut blocks = page
         .split("```")
         .filter_map(|block| block.strip_prefix("sh"));
-    let script = blocks.find(|block| block.contains(".prom"));
-    let script = script.expect("the page has the commands");
-    let script = script.replace("127.0.0.1:7001", at);
+    let script = blocks.find(|block| block.contains(file));
+    script.expect("the page has the commands").into()
+}
+
+#[test]
+fn the_documented_export_shows_a_dead_node_as_dead() {
+    let cluster = Cluster::reserve(1);
+    let at = &cluster.addresses[0];
+    let script = script_for("biglock.prom").replace("127.0.0.1:7001", at);
     let script = script.replace("biglock status", "\"$0\" status");
     let export = || {
         let mut shell = Command::new("sh");
@@ -39,4 +43,26 @@ fn the_documented_export_shows_a_dead_node_as_dead() {
     let text = export();
     let values = text.lines().filter(|line| !line.starts_with('#'));
     assert_eq!(values.collect::<Vec<_>>(), [up(0)]);
+}
+
+#[test]
+fn the_documented_exports_keep_the_previous_file_if_the_output_is_incomplete() {
+    for (file, label) in [("biglock.prom", ""), ("cluster2.prom", "cluster=\"2\",")] {
+        let folder = tempfile::tempdir().unwrap();
+        // Runs the script with a shell function in place of the binary.
+        let export = |body: &str| {
+            let script = format!("biglock() {{ {body}; }}\n{}", script_for(file));
+            let mut shell = Command::new("sh");
+            Program::start(shell.args(["-c", &script]).current_dir(&folder)).ended();
+            fs::read_to_string(folder.path().join(file)).expect("the export")
+        };
+        let complete = format!("biglock_up{{{label}address=\"a\"}} 1\n");
+        assert_eq!(export(r#"echo 'biglock_up{address="a"} 1'"#), complete);
+        let cannot_run = "return 126";
+        let is_an_empty_file = "return 0";
+        let fills_the_disk = r#"echo 'biglock_up{address="b"} 1'; return 1"#;
+        for failure in [cannot_run, is_an_empty_file, fills_the_disk] {
+            assert_eq!(export(failure), complete, "{failure}");
+        }
+    }
 }
