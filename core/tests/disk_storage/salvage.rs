@@ -86,6 +86,24 @@ fn later_entries_do_not_continue_those_that_a_damaged_record_replaced() {
     assert_eq!(kept, ("log: write 2".into(), 3, 0, "one stale".into()));
 }
 
+/// With a wrong number, an intact write is taken for the file's first record, which has another
+/// type. Parts of its index or commands are then misread as lengths.
+#[test]
+fn a_log_file_with_a_wrong_number_allocates_no_false_length() {
+    let random = &mut fastrand::Rng::with_seed(1);
+    for _ in 0..10 {
+        let (folder, term) = (folder(), random.u64(1..4));
+        let vote = state(term, Some(random.u64(1..4)));
+        let write = |index| Batch::new(vote).with_log(index, vec![entry(term, "a")]);
+        let batches = Vec::from_iter((1..=6).map(write));
+        fill(folder.path(), &batches);
+        let name = format!("log-{:012}.biglock", random.u64(2..=7));
+        fs::rename(folder.path().join(FILE), folder.path().join(&name)).unwrap();
+        let heap = allocation_counter::measure(|| drop(salvage(folder.path(), NodeId(1))));
+        assert!(heap.bytes_max < 16 << 20, "{name}: {heap:?}");
+    }
+}
+
 #[test]
 fn a_snapshot_and_the_log_replace_each_other() {
     let batches = [

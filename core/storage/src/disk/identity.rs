@@ -131,7 +131,7 @@ fn decode(bytes: &[u8], path: &Path, node: NodeId) -> Result<Identity, StorageEr
         return Err(damaged(path, "its checksum does not match"));
     }
     let (owner, identity): (NodeId, Identity) =
-        codec::decode(payload).map_err(|why| damaged(path, why))?;
+        codec::bounded::decode(payload).map_err(|why| damaged(path, why))?;
     if owner != node {
         let why =
             format!("it belongs to {owner}, and this is {node}; move only whole data directories");

@@ -248,7 +248,7 @@ impl Scan {
                     Ok(change) => self.add_change(change),
                     Err(_) => self.record_gap(&name, number, number),
                 }
-            } else if let Ok(state) = codec::decode::<State>(payload) {
+            } else if let Ok(state) = codec::bounded::decode::<State>(payload) {
                 if state.node != id {
                     return Err(refused(&path, other_owner(state.node, id)));
                 }

@@ -16,7 +16,7 @@
 //! so a missing record is always detected. All values are encoded by [`codec`], with numbers in
 //! network byte order. Current releases only read these formats, so they never change.
 
-use biglock_base::codec::{self, Malformed};
+use biglock_base::codec::{Malformed, bounded};
 use biglock_raft::{Entry, NodeId, Position, Snapshot, SnapshotHead, Stored, Term};
 use redb::{Database, ReadOnlyTable, ReadableDatabase, TableDefinition, TableError, TableHandle};
 
@@ -36,8 +36,8 @@ pub(super) const LOG: Definition<u64> = TableDefinition::new("log");
 /// The key of the snapshot's metadata. The data blocks are stored under the keys 1, 2 and so on.
 pub(super) const HEAD: u64 = 0;
 
-/// The maximum size of a record, in bytes. The limit keeps a corrupt length field from exhausting
-/// memory.
+/// The maximum size of a record, in bytes. It also limits the memory that is reserved for a
+/// snapshot's announced length.
 const MAX_RECORD: usize = 1 << 30;
 
 /// The reason why a database cannot be read.
@@ -80,17 +80,17 @@ fn decode_state(record: &[u8]) -> Result<State, Problem> {
     let (node, now, founders) = match version {
         1 => {
             let (node, term, voted, vote): (NodeId, Term, bool, NodeId) =
-                codec::decode(fields).map_err(malformed("its one record"))?;
+                bounded::decode(fields).map_err(malformed("its one record"))?;
             let mut now = Progress::default();
             now.hard_state.term = term;
             now.hard_state.voted_for = voted.then_some(vote);
             (node, now, None)
         }
         2 => {
-            let (node, now) = codec::decode(fields).map_err(malformed("its first record"))?;
+            let (node, now) = bounded::decode(fields).map_err(malformed("its first record"))?;
             (node, now, None)
         }
-        3 => codec::decode(fields).map_err(malformed("its first record"))?,
+        3 => bounded::decode(fields).map_err(malformed("its first record"))?,
         _ => return Err(Problem::Refused(unknown_format(*version, "formats 1 to 3"))),
     };
     Ok(State {
@@ -131,7 +131,7 @@ fn read_snapshot(table: Table<u64>) -> Result<Option<Snapshot>, Problem> {
         let what = "the head of the snapshot is missing";
         return Err(Problem::Damaged(what.into()));
     }
-    let head: SnapshotHead = codec::decode_within::<_, MAX_RECORD>(value.value())
+    let head: SnapshotHead = bounded::decode_within(value.value(), MAX_RECORD)
         .map_err(malformed("the head of the snapshot"))?;
     let mut data = Vec::new();
     for (number, record) in (HEAD + 1..).zip(records) {
@@ -173,7 +173,7 @@ fn read_log(table: Table<u64>, now: &Progress) -> Result<Vec<Entry>, Problem> {
                 format!("it has an entry {index}, and should have entries {first} to {last}");
             return Err(Problem::Damaged(what));
         }
-        let entry: Entry = codec::decode_within::<_, MAX_RECORD>(value.value())
+        let entry: Entry = bounded::decode_within(value.value(), MAX_RECORD)
             .map_err(|why| Problem::Damaged(format!("entry {index}: {why}")))?;
         check_term(index, entry.term, term, now).map_err(Problem::Damaged)?;
         term = entry.term;

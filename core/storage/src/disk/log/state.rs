@@ -1,7 +1,7 @@
 //! The payload of a log record (`Change`), and the metadata that results from replaying the records
 //! (`State`).
 
-use biglock_base::codec::{self, Malformed};
+use biglock_base::codec::{Malformed, bounded};
 use biglock_raft::{Batch, HardState, Members, NodeId, Position, Suffix};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -19,7 +19,7 @@ pub(crate) struct Change {
 impl Change {
     /// Decodes the payload of a record. The entries share its memory.
     pub(crate) fn decode(payload: Vec<u8>) -> Result<Change, Malformed> {
-        codec::decode_shared::<_, { usize::MAX }>(&Bytes::from(payload))
+        bounded::decode_shared(&Bytes::from(payload), bounded::NO_CAP)
     }
 }
 

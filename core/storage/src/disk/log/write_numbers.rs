@@ -188,5 +188,5 @@ fn decode(bytes: &[u8]) -> Option<LastWrites> {
     let (once, again) = bytes.split_at(bytes.len() / 2);
     let (version, rest) = once.split_first()?;
     let is_sound = once == again && *version == VERSION;
-    is_sound.then(|| codec::decode(rest).ok())?
+    is_sound.then(|| codec::bounded::decode(rest).ok())?
 }
