@@ -10,7 +10,8 @@ use super::bookmarks::{BookmarkWriter, Resumption};
 use super::command_notes::{CommandNotes, Unsaved};
 use super::command_watch::CommandWatch;
 use super::snapshot_data::{
-    WatchedFile, check_sessions, check_version, encode_sessions, read_sessions, split_sessions,
+    WatchedFile, check_sessions, check_version, encode_sessions, newest_session, read_sessions,
+    split_sessions,
 };
 use crate::node::{
     Applied, Bookmark, BoxError, FrozenSnapshot, RestoreError, StateMachine, StateMachineError,
@@ -323,7 +324,7 @@ impl<M: StateMachine> Applier<M> {
     pub fn restore_stored(&mut self, last: Position, data: &mut dyn Read) -> ApplyResult {
         let mut data = WatchedFile::new(data);
         let sessions = read_sessions(&mut data).and_then(|sessions| {
-            let sessions = check_sessions(sessions, last)?;
+            let sessions = check_sessions(sessions, newest_session(last))?;
             self.machine.restore_from(&mut data)?;
             Ok(sessions)
         });
@@ -335,7 +336,7 @@ impl<M: StateMachine> Applier<M> {
     }
 
     fn restore(&mut self, snapshot: &Snapshot) -> Result<ApplyResult, RestoreError> {
-        let (sessions, state) = split_sessions(&snapshot.data, snapshot.last)?;
+        let (sessions, state) = split_sessions(&snapshot.data, newest_session(snapshot.last))?;
         self.machine.restore(state)?;
         self.end_restore(snapshot.last, sessions)
     }

@@ -164,7 +164,7 @@ fn apply_bookmark(state: Option<(Place, Sessions)>, bookmark: &[u8]) -> Option<(
     let (place, content): (Place, Content) = codec::bounded::decode(bookmark).ok()?;
     let before = state.as_ref().map_or(0, |(before, _)| before.last.index);
     let sessions = match content {
-        Content::Table(table) => split_sessions(&table, place.last).ok()?.0,
+        Content::Table(table) => split_sessions(&table, place.last.index).ok()?.0,
         Content::Changes { after, entries } => {
             let (_, mut sessions) = state.filter(|_| after == before)?;
             // An index that is repeated or not applied yet could open a session twice.

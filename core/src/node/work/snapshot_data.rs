@@ -133,23 +133,30 @@ pub(crate) fn read_sessions(data: &mut dyn Read) -> Result<Sessions, RestoreErro
     decode_sessions(version, &table)
 }
 
-/// Splits a snapshot in memory, which ends at `last`, into the checked sessions and the user's
-/// state.
-pub(super) fn split_sessions(
-    data: &[u8],
-    last: Position,
-) -> Result<(Sessions, &[u8]), RestoreError> {
+/// Splits a snapshot in memory into the user's state and the sessions, which [`check_sessions`]
+/// checks against the index `newest`.
+pub(super) fn split_sessions(data: &[u8], newest: u64) -> Result<(Sessions, &[u8]), RestoreError> {
     let (head, rest) = data.split_first_chunk().ok_or_else(damaged)?;
     let (version, length) = read_head(*head)?;
     let (table, state) = rest.split_at_checked(length).ok_or_else(damaged)?;
-    let sessions = check_sessions(decode_sessions(version, table)?, last)?;
+    let sessions = check_sessions(decode_sessions(version, table)?, newest)?;
     Ok((sessions, state))
 }
 
-/// Repairs or rejects a damaged table from a snapshot that ends at `last`. The storage's checksums
-/// do not cover damage that happened while the snapshot was sent.
-pub(super) fn check_sessions(sessions: Sessions, last: Position) -> Result<Sessions, RestoreError> {
-    sessions.checked(last.index).ok_or_else(damaged)
+/// Repairs or rejects a damaged table, in which no session may have an index above `newest`. The
+/// storage's checksums do not cover damage that happened while a snapshot was sent.
+pub(super) fn check_sessions(sessions: Sessions, newest: u64) -> Result<Sessions, RestoreError> {
+    sessions.checked(newest).ok_or_else(damaged)
+}
+
+/// The highest index that a session can have in a snapshot that ends at `last`. No node takes a
+/// snapshot at index 0, but a test that runs an `Applier` by hand may use that as a placeholder.
+pub(super) fn newest_session(last: Position) -> u64 {
+    if last.index == 0 {
+        u64::MAX
+    } else {
+        last.index
+    }
 }
 
 fn read_head(mut head: [u8; HEAD]) -> Result<(StateVersion, usize), RestoreError> {

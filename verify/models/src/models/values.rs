@@ -35,11 +35,9 @@ fn apply(
     }
 }
 
-/// Takes a snapshot. Its index is above that of any entry, so that it can contain any session.
 fn snapshot_of(applier: &mut Applier<impl StateMachine>) -> Snapshot {
-    let (term, index) = (Term(1), u64::MAX);
     let job = Job::Snapshot {
-        last: Position { term, index },
+        last: Position::default(),
         time: Time::ZERO,
         members: Members::default(),
     };

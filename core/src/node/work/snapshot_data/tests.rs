@@ -131,6 +131,12 @@ fn a_session_that_a_later_entry_would_open_is_damage() {
 }
 
 #[test]
+fn a_snapshot_without_a_position_may_have_any_session() {
+    let restored = restore(&encode_sessions(&sessions()), Position::default());
+    assert_eq!(restored.unwrap().len(), 3);
+}
+
+#[test]
 fn an_altered_table_is_refused_or_consistent() {
     let (rng, valid) = (
         &mut fastrand::Rng::with_seed(1),
@@ -154,7 +160,7 @@ fn an_altered_table_allocates_little() {
     );
     for _ in 0..3000 {
         let table = altered(rng, &valid);
-        let heap = allocation_counter::measure(|| drop(split_sessions(&table, LAST)));
+        let heap = allocation_counter::measure(|| drop(split_sessions(&table, LAST.index)));
         assert!(heap.bytes_max < 64 << 10, "{table:?}");
     }
 }
