@@ -6,7 +6,7 @@
 //! unwritten. The delayed entries count as unapplied, so the usual backpressure takes over, and the
 //! cluster runs at the speed of the leader's disk.
 //!
-//! A delay ends when the leader's write does. If that write hangs, the leader steps down
+//! Each finished write lets the leader commit further. If a write hangs, the leader steps down
 //! (`stalls.rs`), which it always may, because a majority has stored entries without it.
 //!
 //! The limit applies only to a node that reads its log from disk. Other nodes free their entries at
@@ -15,7 +15,7 @@
 use crate::{Progress, Raft, StepContext};
 
 /// The size of the committed but unwritten entries at which a leader stops committing, in bytes.
-/// The last of these entries may cross the limit, so that a single large command is never delayed.
+/// The last of these entries may cross the limit, so that no command is delayed by its own size.
 pub(super) const MAX_UNWRITTEN: usize = 32 << 20;
 
 /// How far a leader may commit ahead of its disk.
@@ -68,8 +68,11 @@ impl Raft {
     /// whole log, or a majority has stored the leader's own removal or demotion.
     ///
     /// These are the remedies for a slow disk, so they and the proposals before them must not wait
-    /// for it. The leader accepts no further proposals, so its backlog does not grow. Only if the
-    /// target then fails to take over can the backlog exceed its bound, by `max_unapplied`.
+    /// for it. The leader accepts no further proposals, so its backlog does not grow. Two limits:
+    ///
+    /// - Each time such a target fails to take over, the backlog can grow by `max_unapplied`.
+    /// - The exemption takes effect with the next reply. If the target wins before that, the target
+    ///   commits the delayed entries, which is too late for a leader that is shutting down.
     fn hands_over(&self, stored: u64) -> bool {
         let has_whole_log = |to| self.confirmed_by(to) == self.log.last().index;
         let is_removed = self.members_since() <= stored && !self.members().votes(self.id());
@@ -124,8 +127,8 @@ impl Raft {
     }
 
     /// Whether this leader still has to write the committed entry at `index`. A new commit may have
-    /// to wait for that write: either because of the limit, or because followers have failed and the
-    /// majority now needs the leader.
+    /// to wait for that write: either because of the limit, or because followers have failed and
+    /// the majority now needs the leader.
     ///
     /// Callers can rely on this state to end, because it excludes a leader that would not step down
     /// if the write hung.

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use biglock::NodeId;
 use biglock::node::DiskCondition;
-use biglock::raft::Change;
+use biglock::raft::{Change, TransferRefused};
 use biglock_doubles::sweep;
 
 use self::run::{FIRST, Load, MIB, Run, Verdict, demand};
-use crate::Outcome;
+use crate::{Outcome, Sim};
 
 const SECOND: NodeId = NodeId(2);
 
@@ -43,6 +43,8 @@ enum Event {
     /// The leader becomes a learner.
     Demotion,
     Transfer,
+    /// A transfer that appends no entry, so that the leader may step down with delayed commits.
+    ForcedTransfer,
     /// The leadership is transferred, and then returns to the slow node.
     Return,
     /// Followers crash, so that the majority needs the leader's disk.
@@ -60,10 +62,20 @@ struct Cell {
 
 fn cells() -> Vec<Cell> {
     use Event::*;
-    let events = [Reads, Hang, Crawl, Removal, HangAndRemoval];
-    let events = events.into_iter();
+    let events = [
+        Reads,
+        Hang,
+        Crawl,
+        Removal,
+        HangAndRemoval,
+        Demotion,
+        Transfer,
+        ForcedTransfer,
+        Return,
+        FollowersCrash,
+    ];
     let mut cells = Vec::new();
-    for event in events.chain([Demotion, Transfer, Return, FollowersCrash]) {
+    for event in events {
         for load in LOADS {
             for (timeout_ms, nodes) in [(100, 3), (300, 3), (2000, 3), (300, 5)] {
                 cells.push(Cell {
@@ -123,9 +135,10 @@ fn judge(seed: u64, cell: Cell) -> Verdict {
             leaves(&mut run, &Change::Remove(FIRST))?;
         }
         Event::Demotion => leaves(&mut run, &Change::Demote(FIRST))?,
-        Event::Transfer => transfers(&mut run, FIRST, SECOND)?,
+        Event::Transfer => transfers(&mut run, FIRST, SECOND, Sim::transfer)?,
+        Event::ForcedTransfer => transfers(&mut run, FIRST, SECOND, Sim::force_transfer)?,
         Event::Return => {
-            transfers(&mut run, FIRST, SECOND)?;
+            transfers(&mut run, FIRST, SECOND, Sim::transfer)?;
             returns(&mut run)?;
         }
         Event::FollowersCrash => {
@@ -183,8 +196,10 @@ fn leaves(run: &mut Run, change: &Change) -> Verdict {
     writes_resume(run)
 }
 
+type BeginTransfer = fn(&mut Sim, NodeId, NodeId) -> Result<(), Option<TransferRefused>>;
+
 /// A leadership transfer does not wait for the old leader's disk.
-fn transfers(run: &mut Run, from: NodeId, to: NodeId) -> Verdict {
+fn transfers(run: &mut Run, from: NodeId, to: NodeId, begin: BeginTransfer) -> Verdict {
     // A transfer fails if the target needs more than one election timeout to catch up. So let the
     // followers finish the commands in flight, as an operator would after such a failure.
     let load = run.load.take();
@@ -194,7 +209,7 @@ fn transfers(run: &mut Run, from: NodeId, to: NodeId) -> Verdict {
     };
     run.expect(seconds(30), "the target stays behind", has_caught_up)?;
     run.pass(Duration::from_millis(20))?;
-    let begun = run.sim.transfer(from, to);
+    let begun = begin(&mut run.sim, from, to);
     begun.map_err(|why| format!("the transfer is refused: {why:?}"))?;
     let leads = |run: &Run| run.sim.leads(to);
     run.expect(run.timeout, "the transfer waits for the disk", leads)?;
@@ -204,7 +219,7 @@ fn transfers(run: &mut Run, from: NodeId, to: NodeId) -> Verdict {
 
 /// The slow node is elected again. It commits its first entry at once, and is again limited.
 fn returns(run: &mut Run) -> Verdict {
-    transfers(run, SECOND, FIRST)?;
+    transfers(run, SECOND, FIRST, Sim::transfer)?;
     run.pass(seconds(3))?;
     demand(run.sim.leads(FIRST), "a slow leader steps down")
 }
@@ -247,7 +262,7 @@ fn is_reported(seed: u64, load: Load) -> Verdict {
     run.expect(seconds(25), "the disk is not reported", is_slow)?;
     let has_ended = run.run_until(seconds(10), |run| !is_slow(run))?;
     demand(!has_ended, "the report ends too early")?;
-    transfers(&mut run, FIRST, SECOND)?;
+    transfers(&mut run, FIRST, SECOND, Sim::transfer)?;
     demand(!is_slow(&run), "the report outlasts the leadership")?;
     let before = run.answered_bytes;
     run.pass(seconds(3))?;
