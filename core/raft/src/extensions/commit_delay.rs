@@ -12,19 +12,31 @@
 //! The limit applies only to a node that reads its log from disk. Other nodes free their entries at
 //! each snapshot, whether or not those entries were written.
 
-use crate::{Progress, Raft, StepContext};
+use crate::{LeaderState, Log, Progress, Raft, StepContext};
 
 /// The size of the committed but unwritten entries at which a leader stops committing, in bytes.
 /// The last of these entries may cross the limit, so that no command is delayed by its own size.
-pub(super) const MAX_UNWRITTEN: usize = 32 << 20;
+const MAX_UNWRITTEN: usize = 32 << 20;
 
-/// How far a leader may commit ahead of its disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
+/// How far a node may commit ahead of its disk while it leads the current term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct CommitDelay {
+    /// `MAX_UNWRITTEN`, unless a check overrides it.
+    limit: usize,
     /// Whether the latest attempt to advance the commit index was cut short by the limit.
     is_active: bool,
     /// Kept between replies, so that each reply adds up only the entries that it acknowledges.
     counted: Counted,
+}
+
+impl Default for CommitDelay {
+    fn default() -> CommitDelay {
+        CommitDelay {
+            limit: MAX_UNWRITTEN,
+            is_active: false,
+            counted: Counted::default(),
+        }
+    }
 }
 
 /// The total size of the entries with indexes in `durable + 1..=last`.
@@ -35,13 +47,34 @@ struct Counted {
     bytes: usize,
 }
 
+impl Counted {
+    /// Adds up the entries after `durable`, until they reach `limit` bytes or the index `stored`.
+    /// Returns the index up to which they are counted.
+    ///
+    /// The count starts again after each write. That costs no more than the next write itself,
+    /// which contains all the counted entries.
+    fn extend(&mut self, log: &Log, durable: u64, stored: u64, limit: usize) -> u64 {
+        if self.durable != durable {
+            (self.durable, self.last, self.bytes) = (durable, durable, 0);
+        }
+        for (index, entry) in log.iter_from(self.last + 1) {
+            if index > stored || self.bytes >= limit {
+                break;
+            }
+            self.last = index;
+            self.bytes += entry.size();
+        }
+        self.last.min(stored)
+    }
+}
+
 #[doc(hidden)]
 impl Raft {
     /// Overrides how many bytes a leader may commit ahead of its own disk. For model checks and
     /// simulations. Call this after [`read_log_from_disk`](Raft::read_log_from_disk).
     pub fn limit_unwritten_commits_to(&mut self, bytes: usize) {
         if let Some(disk) = &mut self.ext.disk_log {
-            disk.max_unwritten = bytes;
+            disk.commit_delay.limit = bytes;
         }
     }
 
@@ -49,17 +82,18 @@ impl Raft {
     /// the entries up to `stored`.
     #[cfg_attr(not(debug_assertions), inline)]
     pub(super) fn limit_commit(&mut self, stored: u64) -> u64 {
-        let Some(limit) = self.disk_log().map(|disk| disk.max_unwritten) else {
+        let Some(limit) = self.disk_log().map(|disk| disk.commit_delay.limit) else {
             return stored;
         };
-        let is_within = stored <= self.durability.log || self.log.bytes() < limit;
-        let allowed = if is_within || self.hands_over(stored) {
-            stored
-        } else {
-            self.count_unwritten(stored, limit)
-        };
-        if let Some(leading) = self.role.leading_mut() {
-            leading.ext.commit_delay.is_active = allowed < stored;
+        let durable = self.durability.log;
+        let is_free = stored <= durable || self.log.bytes() < limit || self.hands_over(stored);
+        let mut allowed = stored;
+        if let Some(disk) = &mut self.ext.disk_log {
+            let delay = &mut disk.commit_delay;
+            if !is_free {
+                allowed = delay.counted.extend(&self.log, durable, stored, limit);
+            }
+            delay.is_active = allowed < stored;
         }
         allowed
     }
@@ -79,47 +113,35 @@ impl Raft {
         self.transferring_to().is_some_and(has_whole_log) || is_removed
     }
 
-    /// Adds up the unwritten entries until they reach `limit` bytes or the index `stored`. Returns
-    /// the index of the last entry that was counted.
-    ///
-    /// The count starts again after each write. That costs no more than the next write itself,
-    /// which contains all the counted entries.
-    fn count_unwritten(&mut self, stored: u64, limit: usize) -> u64 {
-        let durable = self.durability.log;
-        let Some(leading) = self.role.leading_mut() else {
-            return stored;
-        };
-        let counted = &mut leading.ext.commit_delay.counted;
-        if counted.durable != durable {
-            (counted.durable, counted.last, counted.bytes) = (durable, durable, 0);
-        }
-        for (index, entry) in self.log.iter_from(counted.last + 1) {
-            if index > stored || counted.bytes >= limit {
-                break;
-            }
-            counted.last = index;
-            counted.bytes += entry.size();
-        }
-        counted.last.min(stored)
+    /// The leader's state, if this node leads and is delaying commits.
+    #[cfg_attr(not(debug_assertions), inline)]
+    fn delaying_leader(&self) -> Option<&LeaderState> {
+        let is_active = self.disk_log()?.commit_delay.is_active;
+        self.role.leading().filter(|_| is_active)
     }
 
     /// Commits the delayed entries that are within the limit, now that a write has ended.
     #[cfg_attr(not(debug_assertions), inline)]
     pub(super) fn resume_commits(&mut self) {
-        if let Some(leading) = self.role.leading()
-            && leading.ext.commit_delay.is_active
-        {
+        if let Some(leading) = self.delaying_leader() {
             let (now, random) = (leading.now, 0);
             self.advance_commit(StepContext { now, random });
+        }
+    }
+
+    /// Discards the count, because a later leader may replace the counted entries. Called when the
+    /// term changes.
+    pub(super) fn forget_commit_delay(&mut self) {
+        if let Some(disk) = &mut self.ext.disk_log {
+            let delay = &mut disk.commit_delay;
+            (delay.is_active, delay.counted) = (false, Counted::default());
         }
     }
 
     /// Whether this leader delays commits although a majority has stored its whole log, so that the
     /// followers have nothing to do until its own write ends.
     pub fn followers_wait_for_disk(&self) -> bool {
-        let leading = self.role.leading();
-        let leading = leading.filter(|leading| leading.ext.commit_delay.is_active);
-        leading.is_some_and(|leading| {
+        self.delaying_leader().is_some_and(|leading| {
             let matched = |follower: &Progress| follower.matched;
             let stored = self.reached_by_majority(leading, self.durability.log, matched);
             stored == Some(self.log.last().index)
