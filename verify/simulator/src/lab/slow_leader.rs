@@ -151,7 +151,7 @@ fn judge(seed: u64, cell: Cell) -> Verdict {
     run.finish()
 }
 
-/// The leader stays, and commits at the speed of its disk. Reads do not wait for that disk.
+/// The leader stays, and keeps committing. Reads do not wait for its disk.
 fn serves_reads(run: &mut Run) -> Verdict {
     let (term, before) = (run.sim.term(FIRST), run.answered_bytes);
     for id in [FIRST, SECOND].repeat(50) {
@@ -173,10 +173,10 @@ fn serves_reads(run: &mut Run) -> Verdict {
     demand(answered >= 32, format!("only {answered} MiB are answered"))
 }
 
-/// After the `fault`, the leader steps down within the time that the manual states.
+/// After the `fault`, the leader steps down.
 fn steps_down(run: &mut Run, fault: impl Fn(&mut Run)) -> Verdict {
     fault(run);
-    // The fault may affect only the next write. Each write has at most 112 MiB.
+    // The fault may affect only the next write, so allow for two writes of 112 MiB at 10 MB/s.
     let limit = run.timeout * 5 + seconds(2 * 12);
     let is_replaced = |run: &Run| run.sim.leader().is_some_and(|id| id != FIRST);
     run.expect(limit, "a hung leader does not step down", is_replaced)?;
@@ -224,7 +224,7 @@ fn returns(run: &mut Run) -> Verdict {
     demand(run.sim.leads(FIRST), "a slow leader steps down")
 }
 
-/// The new leader answers the old leader's proposals, and then new ones.
+/// The new leader commits a command of its own term.
 fn writes_resume(run: &mut Run) -> Verdict {
     let leader = run.sim.leader().and_then(|id| run.sim.raft(id));
     let noop = leader.map_or(0, |raft| raft.log().first_of(raft.term()));

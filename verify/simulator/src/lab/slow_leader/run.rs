@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use biglock::node::DiskCondition;
 use biglock::raft::{LongMessages, Members, Settings};
-use biglock::{NodeId, ProposeError, Time};
+use biglock::{NodeId, ProposeError};
 use bytes::Bytes;
 
 use crate::lab::cluster::Cluster;
@@ -21,7 +21,7 @@ pub(super) const FIRST: NodeId = NodeId(1);
 const TICK: Duration = Duration::from_millis(5);
 
 /// The most that a leader's log may take in memory: 32 MiB of unwritten commits, one more command
-/// of 16 MiB, 64 MiB of unapplied entries, and a little for an entry that is not evicted yet.
+/// of 16 MiB, 64 MiB of unapplied entries, and 17 MiB of written entries not yet evicted.
 const MAX_LOG_BYTES: usize = (32 + 16 + 64 + 17) * MIB;
 
 pub(super) type Verdict = Result<(), String>;
@@ -72,11 +72,9 @@ pub(super) struct Run {
     content: Bytes,
     proposed: usize,
     /// The unanswered proposals, with their sizes.
-    pub(super) pending: VecDeque<(Ticket, usize)>,
+    pending: VecDeque<(Ticket, usize)>,
     /// The total size of the commands that were answered.
     pub(super) answered_bytes: usize,
-    /// When the latest command was answered.
-    pub(super) answered_at: Time,
     /// Whether any node has reported its disk as slow or hung.
     pub(super) has_warned: bool,
 }
@@ -108,7 +106,6 @@ impl Run {
         let mut cluster = Cluster::of(sim);
         lead(&mut cluster, FIRST);
         Run {
-            answered_at: cluster.sim.now(),
             sim: cluster.sim,
             timeout,
             load: None,
@@ -189,10 +186,7 @@ impl Run {
         for (ticket, size) in std::mem::take(&mut self.pending) {
             match self.sim.take_outcome(ticket) {
                 None => self.pending.push_back((ticket, size)),
-                Some(Outcome::Decided(Ok(_))) => {
-                    self.answered_bytes += size;
-                    self.answered_at = self.sim.now();
-                }
+                Some(Outcome::Decided(Ok(_))) => self.answered_bytes += size,
                 // A change of the leader can overwrite commands that no majority had stored.
                 Some(Outcome::Decided(Err(biglock::node::Undecided::Lost))) => {}
                 Some(other) => return Err(format!("a proposal ends as {other:?}")),
@@ -201,7 +195,7 @@ impl Run {
         Ok(())
     }
 
-    /// Stops the load, and waits until every proposal is answered and every disk is idle.
+    /// Stops the load, and waits until every proposal is answered and the leader's disk is idle.
     pub(super) fn finish(&mut self) -> Verdict {
         self.load = None;
         let is_idle = |run: &Run| !run.sim.leader().is_none_or(|id| run.sim.is_writing(id));
