@@ -18,6 +18,7 @@ mod limits;
 mod log;
 mod long_messages;
 mod member_status;
+mod missed_members;
 mod promises;
 mod removal;
 mod restored;

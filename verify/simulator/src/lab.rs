@@ -16,6 +16,7 @@
 //! | [`narrow_links`] | links with limited bandwidth and a bounded queue |
 //! | [`succession`] | failover latency with the default settings |
 //! | [`timeout_ranges`] | elections with narrow and wide ranges of timeouts |
+//! | [`missed_members`] | elections with a voter that has missed membership changes |
 //! | [`swarm`] | nodes with all features, random settings and random faults |
 //!
 //! Each test is a function of a seed. `cargo test -p biglock-verify --test lab` always runs the
@@ -40,6 +41,7 @@ pub mod lab_2c;
 pub mod lab_2d;
 mod load;
 mod log;
+pub mod missed_members;
 pub mod mixed_faults;
 pub mod narrow_links;
 pub mod network_faults;
@@ -203,6 +205,9 @@ macro_rules! lab_suite {
             }
             timeout_ranges {
                 every_range_elects_a_leader 1,
+            }
+            missed_members {
+                a_voter_that_missed_a_change_does_not_block_elections 1,
             }
             swarm {
                 any_faults 3,

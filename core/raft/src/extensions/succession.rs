@@ -171,7 +171,7 @@ impl Raft {
     /// pre-vote request is granted too late to count.
     ///
     /// If the node campaigns again before a leader commits an entry, the election counts as failed,
-    /// and repeated failures lengthen the timeouts. A campaign without replies is not recorded,
+    /// and repeated failures lengthen the timeouts. A pre-vote without replies is not recorded,
     /// because longer timeouts do not help when the other nodes are down.
     pub(super) fn record_election(&mut self) {
         self.ext.succession.awaits_result = self.ext.succession.is_ordered;

@@ -25,6 +25,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("lab_2c::", 0),
     // Skipped, because each simulates about a thousand clusters. `cargo test` runs them instead.
     ("giving_way::every_combination", 0),
+    ("missed_members::", 0),
     ("timeout_ranges::", 0),
     // Skipped, because each simulates gigabytes of writes. `cargo test` runs them instead.
     ("slow_leader::", 0),
