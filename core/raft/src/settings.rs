@@ -19,7 +19,9 @@ pub struct Settings {
     /// The interval at which a leader sends heartbeats, and at which unanswered requests are
     /// resent.
     pub heartbeat: Duration,
-    /// Whether to run a pre-vote before the term is increased (dissertation, 9.6).
+    /// Whether to run a pre-vote before the term is increased (dissertation, 9.6). Even if this is
+    /// false, a node uses pre-votes in a few situations, for example when it seems to have missed a
+    /// membership change.
     pub pre_vote: bool,
     /// Whether a leader steps down when it has lost contact with a majority (dissertation, 6.2),
     /// and whether a node refuses its vote while it is in contact with a leader (4.2.3).

@@ -1,27 +1,38 @@
-//! Keeps a voter that has missed a membership change from blocking elections when pre-vote is off.
+//! Lets a new member win the vote of a node that has missed its addition, when pre-vote is off.
 //!
-//! Such a voter may not know the only node that can win, and so never asks it for its vote. That
-//! candidate then learns the voter's term only when its own requests are refused. If the voter has
-//! the shorter election timeout, its term has risen again before each new request arrives, and no
-//! leader is ever elected.
+//! The lagging node does not know the new member as a voter, and so never asks it for its vote. The
+//! new member therefore learns that node's term only when its own requests are refused. If the
+//! lagging node has the shorter election timeout, its term has risen again before each new request
+//! arrives. If only the new member can win, no leader is ever elected.
 //!
-//! So once an unknown candidate with a newer log has asked for its vote, a node starts every
-//! campaign with a pre-vote until its log changes. Its term then rises only if it can win. The rule
-//! only delays elections, so it cannot affect safety.
+//! So when a request from such a candidate comes too late, the node stops raising its term in vain:
+//! for a while, it starts its campaigns with a pre-vote, unless it is the target of a leadership
+//! transfer. This only affects when elections begin, so it cannot affect safety.
 //!
-//! A candidate that the node knows triggers no pre-votes, so a cluster with fixed members keeps the
-//! paper's elections.
+//! The pre-votes end after a fixed time, because they have a price if the candidate no longer needs
+//! this node. A node that needs two round trips to win is more easily interrupted by its peers'
+//! campaigns. Without check-quorum, it cannot depose a leader that sends but does not receive. And
+//! like any pre-vote, one with a higher term deposes a leader even if its sender has been removed.
+//!
+//! As a known limit, the rule does not stop a removed node that is still running from raising the
+//! term, because the new member never asks that node for its vote.
 
 use biglock_base::Time;
 
 use crate::{Body, Message, Raft};
 
+/// For how long a node uses pre-votes after the candidate's latest request, as a multiple of its
+/// maximum election timeout. This must outlast the wait for the candidate's next campaign. Backoff
+/// lengthens that wait eightfold, so the candidate's configured timeout may be up to four times
+/// this node's.
+const PRE_VOTE_PERIOD: u32 = 32;
+
 impl Raft {
-    /// Records whether `message` is a vote request which shows that this node has missed a
-    /// membership change.
+    /// Starts or extends the period of pre-votes if `message` is a vote request from a candidate
+    /// that this node does not know as a voter, whose log is newer, and whose term is not.
     ///
     /// Call this before [`admit`](Raft::admit), which forgets an identity mismatch with the sender.
-    pub(super) fn detect_missed_members(&mut self, now: Time, message: &Message) {
+    pub(super) fn await_unknown_candidate(&mut self, now: Time, message: &Message) {
         let (Body::PreVote { last, .. } | Body::RequestVote { last, .. }) = message.body.inner()
         else {
             return;
@@ -30,9 +41,21 @@ impl Raft {
         // its vote, but it rejects those requests, because they name the former data directory.
         let is_unknown = !self.members().votes(message.from)
             || self.current_mismatch(message.from, now).is_some();
-        self.ext.has_missed_members |= is_unknown
-            && !self.settings.pre_vote
-            && *last > self.log.last()
-            && !self.refuses_address(message);
+        let is_outrun = *last > self.log.last() && message.term <= self.term();
+        if is_unknown && is_outrun && !self.settings.pre_vote && !self.refuses_address(message) {
+            let timeout = self.settings.election_timeout_max;
+            self.ext.pre_votes_until = Some(now + timeout.saturating_mul(PRE_VOTE_PERIOD));
+        }
+    }
+
+    /// Whether campaigns must start with a pre-vote, so that an unknown candidate can catch up.
+    pub(super) fn awaits_unknown_candidate(&self, now: Time) -> bool {
+        self.ext.pre_votes_until.is_some_and(|until| now < until)
+    }
+
+    /// Ends the period of pre-votes. Called when the log changes, which takes a leader.
+    #[cfg_attr(not(debug_assertions), inline)]
+    pub(super) fn forget_unknown_candidate(&mut self) {
+        self.ext.pre_votes_until = None;
     }
 }
