@@ -1,4 +1,4 @@
-//! Lets a new member win the vote of a node that has missed its addition, when pre-vote is off.
+//! Lets a new member win the vote of a node that has missed its promotion, when pre-vote is off.
 //!
 //! The lagging node does not know the new member as a voter, and so never asks it for its vote. The
 //! new member therefore learns that node's term only when its own requests are refused. If the

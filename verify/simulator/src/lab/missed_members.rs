@@ -1,6 +1,6 @@
 //! Tests elections after a voter has missed membership changes. Only two voters are left: the
-//! *lagging* one, and a *newcomer* that it may not know. Only the newcomer can win, and it needs the
-//! lagging voter's vote.
+//! *lagging* one, and a *newcomer* that it may not know. Only the newcomer can win, and it needs
+//! the lagging voter's vote.
 //!
 //! The two nodes have independent settings, as they can during a rolling restart.
 
@@ -147,7 +147,7 @@ impl Cell {
     }
 
     /// Starts three voters, and a fourth node that waits to be added. Returns once the first node
-    /// leads, and all voters have the registry of data directories.
+    /// leads, and the lagging voter has the registry of data directories.
     fn start_cluster(&self) -> Sim {
         let mut sim = Sim::of_machines(self.seed, 3, DiskFaults::default(), |_| {});
         let joiner = lab_settings(FOURTH, Members::default());
