@@ -1,6 +1,6 @@
 //! Without pre-vote, a voter that has missed a membership change stops raising its term for a while
 //! if it has outrun a candidate that it does not know. The simulator's `missed_members` test shows
-//! that this lets the candidate win with any combination of settings.
+//! that this lets the candidate win when the two nodes have different settings.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const NEWER: Position = Position {
 };
 
 /// Starts the servers 1 to `all`, of which 1 to `initial` are the initial members, and elects
-/// server 1. The minimum election timeout of the servers in `patient` is three times the usual one.
+/// server 1. The election timeouts of the servers in `patient` are three times the usual ones.
 fn cluster(seed: u64, initial: u64, all: u64, patient: &[u64]) -> Cluster {
     let start = |id| {
         let mut settings: Settings = settings(id, initial);

@@ -5,9 +5,10 @@
 //! lagging node has the shorter election timeout, its term has risen again before each new request
 //! arrives. If only the new member can win, no leader is ever elected.
 //!
-//! So when a request from such a candidate comes too late, the node stops raising its term in vain:
-//! for a while, it starts its campaigns with a pre-vote, unless it is the target of a leadership
-//! transfer. This only affects when elections begin, so it cannot affect safety.
+//! So if such a candidate asks for a vote in a term that the lagging node has already reached, that
+//! node starts its campaigns with a pre-vote for a while. It then raises its term only if it can
+//! win, or for a leadership transfer. The rule only affects when elections begin, so it cannot
+//! affect safety.
 //!
 //! The pre-votes end after a fixed time, because they have a price if the candidate no longer needs
 //! this node. A node that needs two round trips to win is more easily interrupted by its peers'
@@ -29,7 +30,8 @@ const PRE_VOTE_PERIOD: u32 = 32;
 
 impl Raft {
     /// Starts or extends the period of pre-votes if `message` is a vote request from a candidate
-    /// that this node does not know as a voter, whose log is newer, and whose term is not.
+    /// that this node does not know as a voter. The candidate's log must be newer than this node's,
+    /// and its term must not be higher.
     ///
     /// Call this before [`admit`](Raft::admit), which forgets an identity mismatch with the sender.
     pub(super) fn await_unknown_candidate(&mut self, now: Time, message: &Message) {
@@ -53,7 +55,7 @@ impl Raft {
         self.ext.pre_votes_until.is_some_and(|until| now < until)
     }
 
-    /// Ends the period of pre-votes. Called when the log changes, which takes a leader.
+    /// Ends the period of pre-votes. Called when the log changes, because a leader exists then.
     #[cfg_attr(not(debug_assertions), inline)]
     pub(super) fn forget_unknown_candidate(&mut self) {
         self.ext.pre_votes_until = None;

@@ -56,8 +56,8 @@ struct Cell {
     seed: u64,
 }
 
-/// The newcomer must be elected and commit an entry, whatever the settings. A lagging voter that
-/// knows the newcomer must not start a pre-vote unless it is configured to.
+/// The newcomer must be elected and commit an entry in every case. A lagging voter that knows the
+/// newcomer must not start a pre-vote unless it is configured to.
 pub fn a_voter_that_missed_a_change_does_not_block_elections(seed: u64) {
     check(&cells(seed));
 }
