@@ -6,6 +6,7 @@
 //! threads wake up when the real monitor would wake them.
 
 mod bookmarks;
+mod job_loop;
 mod pauses;
 mod preemption;
 mod real_storage;
@@ -27,6 +28,7 @@ use biglock::raft::{
 use biglock::{Message, NodeId, StateMachine, Stopped, Storage, Term, Time};
 use biglock_spec::state_disk::UNSYNCED;
 
+use self::job_loop::JobLoop;
 use self::pauses::Pause;
 use self::preemption::Preempted;
 use super::callers::Callers;
@@ -79,6 +81,7 @@ pub(super) struct RunningNode {
     /// update.
     members: (u64, Members),
     preempted: Preempted,
+    job_loop: JobLoop,
     pause: Pause,
     /// Whether a [`NodeEvent::StorageJobs`] is already scheduled.
     has_storage_jobs: bool,
@@ -223,6 +226,7 @@ impl Machine {
             callers: Callers::default(),
             members: Default::default(),
             preempted: Preempted::default(),
+            job_loop: JobLoop::default(),
             pause: Pause::default(),
             has_storage_jobs: false,
             ballot: None,
@@ -556,7 +560,7 @@ impl Machine {
             }
             (None, Some((applier, job))) => {
                 context.begins_job(self.id, &mut node.seen, &self.disk, &job);
-                self.finish_job(context, thread, applier, job);
+                self.run_jobs(context, thread, applier, job);
             }
         }
     }
