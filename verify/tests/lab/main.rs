@@ -27,3 +27,10 @@ fn a_majority_keeps_serving_after_a_faulty_leader_steps_down() {
 fn a_follower_catches_up_after_a_transfer_from_a_leader_with_hung_reads() {
     lab::swarm::a_faulty_minority(26_950_083);
 }
+
+/// With this seed, a leader outside the healed majority has a slow disk, and steps down during the
+/// liveness check.
+#[test]
+fn a_majority_keeps_serving_after_a_slow_leader_steps_down() {
+    lab::swarm::snapshots(882_000_278);
+}

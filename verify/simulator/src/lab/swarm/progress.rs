@@ -5,10 +5,13 @@
 //! not be a healed node, because Raft keeps any leader that can still commit.
 //!
 //! A leader that was not healed may have corrupt or hung files, which it notices only when it needs
-//! to read them. That can happen at any time, and the leader is then supposed to step down. The
-//! check starts over in this case, but only once, and only if that leader has served a write since
-//! the check began. Without this last condition, a leader could block the cluster for the whole
-//! recovery period and still pass.
+//! to read them. Or its disk may be slower than the healed nodes' disks, so that any of its writes
+//! can be the first to fall too far behind them. Either can happen at any time, and the leader is
+//! then supposed to step down.
+//!
+//! The check starts over in these cases, but only once, and only if that leader has served a write
+//! since the check began. Without this last condition, a leader could block the cluster for the
+//! whole recovery period and still pass.
 
 use std::time::Duration;
 
@@ -54,7 +57,7 @@ impl Swarm {
     }
 
     /// Evaluates the `result` of the first liveness check, and returns the leader. A failed check
-    /// is retried once if an unhealed leader stepped down because of its files. Any other failure
+    /// is retried once if an unhealed leader stepped down because of its disk. Any other failure
     /// panics.
     pub(super) fn conclude_progress(
         &mut self,
@@ -63,7 +66,7 @@ impl Swarm {
     ) -> NodeId {
         if let Err(failure) = &result
             && !majority.contains(&failure.leader)
-            && self.steps_down_for_its_files(failure.leader)
+            && self.steps_down_for_its_disk(failure.leader, majority)
         {
             self.sim.context.reaches(Reached::SecondProgressCheck, true);
             result = self.check_progress(majority);
@@ -71,13 +74,21 @@ impl Swarm {
         result.unwrap_or_else(|failure| panic!("{}", failure.message))
     }
 
-    /// Whether `leader` has corrupt or hung files, and steps down within one election timeout. The
-    /// wait is needed because such a leader already rejects calls while it transfers its
-    /// leadership.
-    fn steps_down_for_its_files(&mut self, leader: NodeId) -> bool {
+    /// Whether `leader` has corrupt or hung files or a slower disk than the `majority`, and steps
+    /// down within one election timeout. The wait is needed because such a leader already rejects
+    /// calls while it transfers its leadership.
+    fn steps_down_for_its_disk(&mut self, leader: NodeId, majority: &Majority) -> bool {
         let disk = self.sim.disk(leader);
-        (disk.has_failed() || disk.files_hang())
+        (disk.has_failed() || disk.files_hang() || self.is_slower_than(leader, majority))
             && self.sim.run_until(TIMEOUT, |sim| !sim.leads(leader))
+    }
+
+    /// Whether the disk of `id` is slow, and even its fastest write takes longer than the slowest
+    /// write of any node in `majority`. Among equally slow disks, a leader must stay.
+    fn is_slower_than(&self, id: NodeId, majority: &Majority) -> bool {
+        let latency = |id: NodeId| self.sim.disk(id).faults().latency;
+        let is_faster = |&other: &NodeId| latency(other).end < latency(id).start;
+        self.is_slow(id) && majority.iter().all(is_faster)
     }
 
     fn check_progress(&mut self, majority: &Majority) -> Result<NodeId, FailedCall> {
@@ -194,4 +205,30 @@ impl Swarm {
 
 fn write() -> Call {
     Call::Propose(Payload::Command("x".into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Focus;
+    use super::*;
+
+    /// Slows all disks equally, and then makes the disks of the nodes in `healed` fast again.
+    /// Returns whether node 1 may then give up its leadership of nodes 2 and 3.
+    fn is_excused(healed: &[u64]) -> bool {
+        let mut swarm = Swarm::new(0, Focus::Disks);
+        swarm.slow_down_disks();
+        for &id in healed {
+            swarm.speed_up_disk(NodeId(id), Duration::ZERO);
+        }
+        swarm.sim.crash(NodeId(1));
+        swarm.steps_down_for_its_disk(NodeId(1), &[2, 3].map(NodeId).into())
+    }
+
+    #[test]
+    fn only_a_leader_that_is_slower_than_all_healed_nodes_may_step_down() {
+        assert!(is_excused(&[2, 3]));
+        for healed in [&[][..], &[2], &[1], &[1, 2, 3]] {
+            assert!(!is_excused(healed), "the disks of {healed:?} are fast");
+        }
+    }
 }
