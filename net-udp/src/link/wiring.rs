@@ -78,8 +78,10 @@ impl Link {
             target: LOG,
             node = self.id.0,
             "{member} does not answer at {address}, but messages with its ID keep arriving from \
-             {source}: if it has moved, {remedy} with `biglock members move` or `move_member`; \
-             otherwise look for a firewall, an overloaded node or another process with that ID"
+             {source}: if it has moved, {remedy} with `biglock members move` or `move_member`. \
+             If the move was already announced, restart this node with the new address in its \
+             peers (`--peers` or `UdpConfig::peers`). If {member} has not moved, look for a \
+             firewall, an overloaded node or another process with that ID"
         );
     }
 }

@@ -12,6 +12,11 @@
 //! it has moved" and lists the other causes. It does not offer the source as the address to
 //! announce, because behind a NAT the member may not be reachable there.
 //!
+//! A node that missed the announcement of a move sees the same as if there had been none. It cannot
+//! get that log entry from the moved member, because its replies go to the old address. So the
+//! warning also advises a restart with the new address. A follower sends no requests, so it does
+//! not warn while the moved member leads.
+//!
 //! Each row has a test in `transport/receiver/tests/moved_members.rs`, in the same order.
 //!
 //! | situation | what this node sees | warns |

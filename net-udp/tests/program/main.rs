@@ -20,6 +20,7 @@ mod lost_leader;
 mod member_lists;
 mod members;
 mod metrics;
+mod missed_move;
 mod node;
 mod pages;
 mod permissions;

@@ -255,10 +255,11 @@ impl Scene {
             "node 2 does not answer at {address}, but messages with its ID keep arriving from \
              {source}: if it has moved, "
         );
-        assert!(
-            line.contains(&start) && line.contains("`biglock members move`"),
-            "{line}"
-        );
+        // This node cannot tell whether the move is unannounced, or whether it missed the entry.
+        let restart = "restart this node with the new address in its peers";
+        for part in [&start, "`biglock members move`", restart] {
+            assert!(line.contains(part), "{line}");
+        }
         line
     }
 }
