@@ -2,12 +2,15 @@
 //!
 //! A leader delays commits while its disk is far behind (`extensions/commit_delay.rs`). That alone
 //! does not show a slow disk, because a leader writes larger batches than its followers, and so can
-//! trail equally fast disks. What counts is the time during which the followers *wait*: a majority
-//! has stored the whole log, and only the leader's write is missing.
+//! trail equally fast disks. What counts is the time during which the followers *wait*: commits are
+//! paused although a majority keeps up with the new entries (`Raft::followers_wait_for_disk`).
 //!
 //! The leader samples this with each heartbeat, and judges it in periods of a few seconds. A period
 //! also lasts until the disk has finished the write and the snapshot that were in progress when its
 //! time was up. So one large write or one snapshot cannot cause a warning, however long it takes.
+//!
+//! The backlog that a burst or a snapshot leaves behind does count. If the remaining load nearly
+//! saturates the disk, that backlog can pause commits for three more periods, and is then reported.
 
 #[cfg(test)]
 mod tests;
@@ -23,8 +26,8 @@ const PERIOD: Duration = Duration::from_secs(4);
 /// A period is *held* if the followers wait for at least this fraction of it: a quarter.
 const HELD_FRACTION: u32 = 4;
 
-/// The disk is reported after this many held periods in a row. The report ends after a period in
-/// which the followers did not wait at all.
+/// The disk is reported as slow after this many held periods in a row. The report ends after a
+/// period in which the followers did not wait at all.
 const HELD_IN_A_ROW: u32 = 3;
 
 /// What a leader observes at one heartbeat.
@@ -43,8 +46,8 @@ pub(crate) struct HeldCommits {
     /// `None` until the followers wait, and again once they no longer do.
     period: Option<Period>,
     held_in_a_row: u32,
-    /// While the disk is reported: the longest write for which the followers waited in the latest
-    /// period.
+    /// While the disk is reported as slow: the longest write for which the followers waited in the
+    /// latest period.
     reported: Option<Duration>,
 }
 
@@ -106,7 +109,7 @@ impl HeldCommits {
         was_reported.then_some(DiskEvent::ReleasesCommits)
     }
 
-    /// If the disk is reported, the duration of a recent write that held back commits.
+    /// If the disk is reported as slow, the duration of a recent write that held back commits.
     pub(crate) fn reported(&self) -> Option<Duration> {
         self.reported
     }

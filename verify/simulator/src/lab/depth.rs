@@ -25,6 +25,7 @@ fn sampled(mut test: Test) -> Test {
         "giving_way::every_combination_of_hung_parts" => giving_way::check_sample,
         name if name.starts_with("missed_members::") => missed_members::check_sample,
         "slow_leader::every_combination_of_load_and_event" => slow_leader::check_sample,
+        "slow_leader::only_a_lasting_delay_is_reported" => slow_leader::check_sample_of_reports,
         "timeout_ranges::every_range_elects_a_leader" => timeout_ranges::check_sample,
         _ => test.run,
     };

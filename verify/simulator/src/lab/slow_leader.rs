@@ -3,16 +3,21 @@
 //! bounded, no proposal may end as `Unknown`, and callers that wait for their replies must never
 //! find it busy.
 
+mod load;
+mod reports;
 mod run;
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock::node::DiskCondition;
 use biglock::raft::{Change, TransferRefused};
 use biglock_doubles::sweep;
 
-use self::run::{FIRST, Load, MIB, Run, Verdict, demand};
+use self::load::{Callers, MIB};
+pub(super) use self::reports::check_sample_of_reports;
+pub use self::reports::only_a_lasting_delay_is_reported;
+use self::run::{FIRST, Run, Verdict, demand};
 use crate::{Outcome, Sim};
 
 const SECOND: NodeId = NodeId(2);
@@ -23,9 +28,12 @@ const SLOW: u64 = 12;
 /// The throughput of the other disks, in MiB per second.
 const FAST: u64 = 100;
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_millis(300);
-
-const LOADS: [Load; 4] = [Load::Small, Load::Overload, Load::Large, Load::Mixed];
+const CALLERS: [Callers; 4] = [
+    Callers::Small,
+    Callers::Overload,
+    Callers::Large,
+    Callers::Mixed,
+];
 
 /// What happens once the slow leader is far behind.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +62,7 @@ enum Event {
 #[derive(Clone, Copy, Debug)]
 struct Cell {
     event: Event,
-    load: Load,
+    callers: Callers,
     /// The maximum election timeout.
     timeout: Duration,
     nodes: usize,
@@ -76,11 +84,11 @@ fn cells() -> Vec<Cell> {
     ];
     let mut cells = Vec::new();
     for event in events {
-        for load in LOADS {
+        for callers in CALLERS {
             for (timeout_ms, nodes) in [(100, 3), (300, 3), (2000, 3), (300, 5)] {
                 cells.push(Cell {
                     event,
-                    load,
+                    callers,
                     timeout: Duration::from_millis(timeout_ms),
                     nodes,
                 });
@@ -92,18 +100,19 @@ fn cells() -> Vec<Cell> {
 
 /// Runs every case in the test matrix, and reports all that fail.
 pub fn every_combination_of_load_and_event(seed: u64) {
-    check(seed, &Vec::from_iter((0..).zip(cells())));
+    check(seed, &Vec::from_iter((0..).zip(cells())), judge);
 }
 
 /// Runs a sample of the test matrix. Each case gets the same seed as in a full run.
 pub(super) fn check_sample(seed: u64) {
     let cells = sweep::sample((0..).zip(cells()), 1, |(_, it)| {
-        [&it.event, &it.load, &it.timeout, &it.nodes]
+        [&it.event, &it.callers, &it.timeout, &it.nodes]
     });
-    check(seed, &cells);
+    check(seed, &cells, judge);
 }
 
-fn check(seed: u64, cells: &[(u64, Cell)]) {
+/// Judges each numbered cell with a seed of its own, and reports all that fail.
+fn check<Cell: Copy + Debug>(seed: u64, cells: &[(u64, Cell)], judge: fn(u64, Cell) -> Verdict) {
     let judge = |&(number, cell): &(u64, Cell)| {
         let why = judge(seed << 16 | number, cell).err()?;
         Some(format!("{why}: {cell:?}"))
@@ -117,7 +126,7 @@ fn judge(seed: u64, cell: Cell) -> Verdict {
     let mut disks = vec![FAST; cell.nodes];
     disks[0] = SLOW;
     let mut run = Run::new(seed, &disks, cell.timeout);
-    run.load = Some(cell.load);
+    run.load.callers = Some(cell.callers);
     let is_behind = |run: &Run| unwritten_commits(run) >= 32 * MIB;
     run.expect(seconds(10), "the followers never get ahead", is_behind)?;
     let offset = Duration::from_millis(run.sim.random().u64(..200));
@@ -202,7 +211,7 @@ type BeginTransfer = fn(&mut Sim, NodeId, NodeId) -> Result<(), Option<TransferR
 fn transfers(run: &mut Run, from: NodeId, to: NodeId, begin: BeginTransfer) -> Verdict {
     // A transfer fails if the target needs more than one election timeout to catch up. So let the
     // followers finish the commands in flight, as an operator would after such a failure.
-    let load = run.load.take();
+    let load = std::mem::take(&mut run.load);
     let has_caught_up = |run: &Run| {
         let end = |id| run.sim.raft(id).map(|raft| raft.log().last().index);
         run.sim.raft(to).map(|raft| raft.durable_log()) == end(from)
@@ -238,54 +247,6 @@ fn unwritten_commits(run: &Run) -> usize {
     let unwritten = raft.log().iter_from(raft.durable_log() + 1);
     let committed = unwritten.take_while(|(index, _)| *index <= raft.commit());
     committed.map(|(_, entry)| entry.size()).sum()
-}
-
-/// A leader's disk is reported as slow while it keeps holding back commits, and a leadership
-/// transfer ends that. Single bursts and equally fast disks cause no report.
-pub fn only_a_lasting_delay_is_reported(seed: u64) {
-    for load in LOADS {
-        let verdicts = [
-            ("a slow leader", is_reported(seed, load)),
-            ("bursts", bursts_are_not_reported(seed, load)),
-            ("equal disks", equal_disks_are_not_reported(seed, load)),
-        ];
-        for (case, verdict) in verdicts {
-            verdict.unwrap_or_else(|why| panic!("{why}: {case} with {load:?}"));
-        }
-    }
-}
-
-fn is_reported(seed: u64, load: Load) -> Verdict {
-    let mut run = Run::new(seed, &[20, FAST, FAST], DEFAULT_TIMEOUT);
-    run.load = Some(load);
-    let is_slow = |run: &Run| run.condition(FIRST) == DiskCondition::Slow;
-    run.expect(seconds(25), "the disk is not reported", is_slow)?;
-    let has_ended = run.run_until(seconds(10), |run| !is_slow(run))?;
-    demand(!has_ended, "the report ends too early")?;
-    transfers(&mut run, FIRST, SECOND, Sim::transfer)?;
-    demand(!is_slow(&run), "the report outlasts the leadership")?;
-    let before = run.answered_bytes;
-    run.pass(seconds(3))?;
-    let rate = (run.answered_bytes - before) / MIB / 3;
-    demand(rate > 50, format!("the new leader writes {rate} MiB/s"))
-}
-
-fn bursts_are_not_reported(seed: u64, load: Load) -> Verdict {
-    let mut run = Run::new(seed, &[20, FAST, FAST], DEFAULT_TIMEOUT);
-    for _ in 0..2 {
-        run.load = Some(load);
-        run.pass(seconds(3))?;
-        run.finish()?;
-        run.pass(seconds(10))?;
-    }
-    demand(!run.has_warned, "a false alarm")
-}
-
-fn equal_disks_are_not_reported(seed: u64, load: Load) -> Verdict {
-    let mut run = Run::new(seed, &[SLOW; 3], DEFAULT_TIMEOUT);
-    run.load = Some(load);
-    run.pass(seconds(60))?;
-    demand(!run.has_warned, "a false alarm")
 }
 
 fn seconds(count: u64) -> Duration {

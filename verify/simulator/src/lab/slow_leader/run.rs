@@ -8,17 +8,16 @@ use biglock::raft::{LongMessages, Members, Settings};
 use biglock::{NodeId, ProposeError};
 use bytes::Bytes;
 
+use super::load::{Callers, Load, MIB, Stream};
 use crate::lab::cluster::Cluster;
 use crate::lab::load::lead;
 use crate::{Disk, DiskFaults, Outcome, Sim, Ticket};
-
-pub(super) const MIB: usize = 1 << 20;
 
 /// The node that leads at first.
 pub(super) const FIRST: NodeId = NodeId(1);
 
 /// The interval at which the callers collect their results and propose again.
-const TICK: Duration = Duration::from_millis(5);
+const TICK: Duration = Stream::INTERVAL;
 
 /// The most that a leader's log may take in memory: 32 MiB of unwritten commits, one more command
 /// of 16 MiB, 64 MiB of unapplied entries, and 17 MiB of written entries not yet evicted.
@@ -30,35 +29,43 @@ pub(super) fn demand(holds: bool, otherwise: impl Into<String>) -> Verdict {
     holds.then_some(()).ok_or_else(|| otherwise.into())
 }
 
-/// What the callers propose.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Load {
-    /// 32 callers, each of which waits for the reply to its command of 32 KiB.
-    Small,
-    /// Commands of 1 MiB, until the leader is busy.
-    Overload,
-    /// Two callers with commands of 16 MiB.
-    Large,
-    /// Commands of 16 MiB, 1 MiB and a few bytes in turn, until the leader is busy.
-    Mixed,
+/// The proposals from one source of commands.
+#[derive(Default)]
+struct Proposals {
+    accepted: usize,
+    /// The unanswered proposals, oldest first, with their sizes.
+    pending: VecDeque<(Ticket, usize)>,
 }
 
-impl Load {
-    fn sizes(self) -> &'static [usize] {
-        match self {
-            Load::Small => &[32 << 10],
-            Load::Overload => &[MIB],
-            Load::Large => &[16 * MIB],
-            Load::Mixed => &[16 * MIB, 10, MIB, 10],
-        }
+impl Proposals {
+    /// Proposes a slice of `content`, whose length is the next of these `sizes`.
+    fn propose(
+        &mut self,
+        sim: &mut Sim,
+        leader: NodeId,
+        content: &Bytes,
+        sizes: &[usize],
+    ) -> Result<(), Option<ProposeError>> {
+        let size = sizes[self.accepted % sizes.len()];
+        let ticket = sim.propose(leader, content.slice(..size))?;
+        self.pending.push_back((ticket, size));
+        self.accepted += 1;
+        Ok(())
     }
 
-    fn callers(self) -> Option<usize> {
-        match self {
-            Load::Small => Some(32),
-            Load::Large => Some(2),
-            Load::Overload | Load::Mixed => None,
+    /// Collects the results, and returns the size of the commands that were applied.
+    fn collect(&mut self, sim: &mut Sim) -> Result<usize, String> {
+        let mut bytes = 0;
+        for (ticket, size) in std::mem::take(&mut self.pending) {
+            match sim.take_outcome(ticket) {
+                None => self.pending.push_back((ticket, size)),
+                Some(Outcome::Decided(Ok(_))) => bytes += size,
+                // A change of the leader can overwrite commands that no majority had stored.
+                Some(Outcome::Decided(Err(biglock::node::Undecided::Lost))) => {}
+                Some(other) => return Err(format!("a proposal ends as {other:?}")),
+            }
         }
+        Ok(bytes)
     }
 }
 
@@ -66,13 +73,11 @@ pub(super) struct Run {
     pub(super) sim: Sim,
     /// The maximum election timeout.
     pub(super) timeout: Duration,
-    /// `None` while the callers propose nothing.
-    pub(super) load: Option<Load>,
+    pub(super) load: Load,
     /// All commands are slices of this buffer.
     content: Bytes,
-    proposed: usize,
-    /// The unanswered proposals, with their sizes.
-    pending: VecDeque<(Ticket, usize)>,
+    callers: Proposals,
+    stream: Proposals,
     /// The total size of the commands that were answered.
     pub(super) answered_bytes: usize,
     /// Whether any node has reported its disk as slow or hung.
@@ -108,10 +113,10 @@ impl Run {
         Run {
             sim: cluster.sim,
             timeout,
-            load: None,
+            load: Load::default(),
             content: vec![0xff; 16 * MIB].into(),
-            proposed: 0,
-            pending: VecDeque::new(),
+            callers: Proposals::default(),
+            stream: Proposals::default(),
             answered_bytes: 0,
             has_warned: false,
         }
@@ -149,7 +154,8 @@ impl Run {
         while !is_done(self) && self.sim.now() < end {
             self.propose()?;
             self.sim.run_for(TICK);
-            self.collect_results()?;
+            self.answered_bytes += self.callers.collect(&mut self.sim)?;
+            self.answered_bytes += self.stream.collect(&mut self.sim)?;
             let is_reported = |id| self.condition(id) != DiskCondition::Healthy;
             self.has_warned |= self.sim.ids().any(is_reported);
             let leader = self.sim.leader().and_then(|id| self.sim.raft(id));
@@ -160,14 +166,20 @@ impl Run {
     }
 
     fn propose(&mut self) -> Verdict {
-        let Some((load, leader)) = self.load.zip(self.sim.leader()) else {
+        let Some(leader) = self.sim.leader() else {
             return Ok(());
         };
-        while self.pending.len() < load.callers().unwrap_or(usize::MAX) {
-            let size = load.sizes()[self.proposed % load.sizes().len()];
-            match self.sim.propose(leader, self.content.slice(..size)) {
-                Ok(ticket) => self.pending.push_back((ticket, size)),
-                Err(Some(ProposeError::Busy)) if load.callers().is_some() => {
+        if let Some(stream) = self.load.stream {
+            let _ = (self.stream).propose(&mut self.sim, leader, &self.content, stream.sizes());
+        }
+        (self.load.callers).map_or(Ok(()), |callers| self.propose_for(callers, leader))
+    }
+
+    fn propose_for(&mut self, callers: Callers, leader: NodeId) -> Verdict {
+        while self.callers.pending.len() < callers.count().unwrap_or(usize::MAX) {
+            match (self.callers).propose(&mut self.sim, leader, &self.content, callers.sizes()) {
+                Ok(()) => {}
+                Err(Some(ProposeError::Busy)) if callers.count().is_some() => {
                     // A new leader may not have applied its predecessor's commands yet.
                     let is_new = self
                         .sim
@@ -177,31 +189,17 @@ impl Run {
                 }
                 Err(_) => break,
             }
-            self.proposed += 1;
-        }
-        Ok(())
-    }
-
-    fn collect_results(&mut self) -> Verdict {
-        for (ticket, size) in std::mem::take(&mut self.pending) {
-            match self.sim.take_outcome(ticket) {
-                None => self.pending.push_back((ticket, size)),
-                Some(Outcome::Decided(Ok(_))) => self.answered_bytes += size,
-                // A change of the leader can overwrite commands that no majority had stored.
-                Some(Outcome::Decided(Err(biglock::node::Undecided::Lost))) => {}
-                Some(other) => return Err(format!("a proposal ends as {other:?}")),
-            }
         }
         Ok(())
     }
 
     /// Stops the load, and waits until every proposal is answered and the leader's disk is idle.
     pub(super) fn finish(&mut self) -> Verdict {
-        self.load = None;
+        self.load = Load::default();
         let is_idle = |run: &Run| !run.sim.leader().is_none_or(|id| run.sim.is_writing(id));
         let limit = Duration::from_secs(60);
         self.expect(limit, "a delay does not end", |run| {
-            run.pending.is_empty() && is_idle(run)
+            run.callers.pending.is_empty() && run.stream.pending.is_empty() && is_idle(run)
         })
     }
 }
