@@ -38,7 +38,7 @@ bench *ARGS:
 
 # Run the lab suite with new seeds on all cores, for MINUTES or until one fails.
 soak MINUTES="60" *ARGS:
-    cargo run --release -p biglock-verify --example soak -- --minutes {{ quote(MINUTES) }} "${@:2}"
+    cargo run --release --config "profile.release.panic='unwind'" -p biglock-verify --example soak -- --minutes {{ quote(MINUTES) }} "${@:2}"
 
 # Run the tests with FILTER in their names N times each, until one fails. Needs a Unix.
 many N FILTER *ARGS:

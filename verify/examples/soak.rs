@@ -6,6 +6,9 @@
 //! cargo run --release -p biglock-verify --example soak -- --minutes 60
 //! cargo run --release -p biglock-verify --example soak -- --seeds 1000 figure_8
 //! ```
+//!
+//! The program catches the panics of the tests, so it refuses to run with `panic = "abort"`.
+//! `just soak` overrides that setting.
 
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,6 +47,13 @@ fn minutes(text: &str) -> Result<f64, String> {
 #[allow(clippy::disallowed_methods, reason = "the run time is real time")]
 fn main() -> ExitCode {
     let options = Options::parse();
+    if cfg!(panic = "abort") {
+        eprintln!(
+            "the tests must be able to catch panics, but your Cargo configuration has \
+             `panic = \"abort\"`: pass `--config \"profile.release.panic='unwind'\"` to Cargo"
+        );
+        return ExitCode::FAILURE;
+    }
     let tests: Vec<&Test> = ALL
         .iter()
         .filter(|test| test.name.contains(&options.filter))
