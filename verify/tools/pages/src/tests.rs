@@ -1,6 +1,7 @@
 //! Tests of the documentation. Each check runs on the repository's pages, and also on an example
 //! with deliberate errors, to show that the check can fail.
 
+mod aliases;
 mod commands;
 mod links;
 mod pasting;
