@@ -21,8 +21,9 @@
 //! # bincode
 //!
 //! bincode 2.0.1 is complete. The project is unmaintained, and version 3.0.0 contains no code, so
-//! the manifest accepts only 2.x. Only the serde front end is used, and the format is simple enough
-//! to implement by hand if bincode has to be replaced.
+//! the manifest accepts only 2.x. The format is simple enough to implement by hand if bincode has
+//! to be replaced. A replacement must also bound its allocations, so that a false length in the
+//! input cannot exhaust the memory.
 
 use std::cell::{Cell, RefCell};
 

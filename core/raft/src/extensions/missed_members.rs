@@ -10,13 +10,17 @@
 //! win, or for a leadership transfer. The rule only affects when elections begin, so it cannot
 //! affect safety.
 //!
-//! The pre-votes end after a fixed time, because they have a price if the candidate no longer needs
-//! this node. A node that needs two round trips to win is more easily interrupted by its peers'
-//! campaigns. Without check-quorum, it cannot depose a leader that sends but does not receive. And
-//! like any pre-vote, one with a higher term deposes a leader even if its sender has been removed.
+//! The pre-votes end after a fixed time. The candidate may have failed or won in the meantime, and
+//! then they only do harm, in three ways:
 //!
-//! As a known limit, the rule does not stop a removed node that is still running from raising the
-//! term, because the new member never asks that node for its vote.
+//! - They slow down elections. This node needs two round trips to win, so its peers' campaigns
+//!   interrupt it more easily.
+//! - Without check-quorum, they keep this node from deposing a leader that sends but does not
+//!   receive.
+//! - If this node is removed, its pre-vote with a higher term still deposes the leader.
+//!
+//! As a known limit, the rule does not stop a running node that has missed its own removal or
+//! demotion from raising the term, because the new member never asks that node for its vote.
 
 use biglock_base::Time;
 
@@ -24,8 +28,9 @@ use crate::{Body, Message, Raft};
 
 /// For how long a node uses pre-votes after the candidate's latest request, as a multiple of its
 /// maximum election timeout. This must outlast the wait for the candidate's next campaign. Backoff
-/// lengthens that wait eightfold, so the candidate's configured timeout may be up to four times
-/// this node's.
+/// raises the candidate's maximum timeout to at least twice its minimum, and then lengthens it
+/// eightfold. So the candidate's maximum timeout may be up to four times this node's maximum, and
+/// its minimum up to twice this node's maximum.
 const PRE_VOTE_PERIOD: u32 = 32;
 
 impl Raft {

@@ -13,7 +13,8 @@
 //!
 //! `--salvage` fails if neither a snapshot nor the first log entry is intact. It also fails if the
 //! damage has raised a log file's version, because the file then seems to come from a newer
-//! release. Use another directory or a backup in these cases.
+//! release. And it fails if a log file's name has the wrong number, even if the snapshot is intact.
+//! Use another directory or a backup in these cases.
 //!
 //! If the end of the log is damaged or missing, entries after the printed range may be lost too.
 //!

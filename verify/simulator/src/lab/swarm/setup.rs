@@ -249,7 +249,8 @@ impl Swarm {
             checks_files: !self.one_in(4),
             preemption: (!self.one_in(4) && !self.faults_last).then(|| self.up_to(&[1, 5, 25])),
         };
-        // The real limits for the log in memory and for unwritten commits are equal too.
+        // A real node limits both its log in memory and its unwritten commits to 32 MiB. Scale the
+        // two limits down together, so that the small commands of a test reach both.
         features.max_unwritten = features.log_memory;
         features
     }
