@@ -27,6 +27,13 @@
 //! | `user_checks` | checks for programs that link Biglock | this one |
 
 #![forbid(unsafe_code)]
+#![cfg_attr(
+    not(feature = "checks"),
+    allow(
+        rustdoc::broken_intra_doc_links,
+        reason = "the table above also links to the modules of that feature"
+    )
+)]
 
 #[cfg(all(feature = "checks", biglock_no_simulator))]
 compile_error!(
