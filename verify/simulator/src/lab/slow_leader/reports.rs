@@ -106,9 +106,11 @@ pub fn only_a_lasting_delay_is_reported(seed: u64) {
     check(seed, &Vec::from_iter((0..).zip(cells())), judge);
 }
 
-/// Runs a sample of the test matrix. Each case gets the same seed as in a full run.
+/// Runs the basic cases and a sample of the others. Each case gets the same seed as in a full run.
 pub(in crate::lab) fn check_sample_of_reports(seed: u64) {
-    let cells = sweep::sample((0..).zip(cells()), 1, |(_, it)| {
+    let (mut chosen, others): (Vec<_>, Vec<_>) =
+        (0..).zip(cells()).partition(|(_, it)| is_basic(it));
+    chosen.extend(sweep::sample(others, 1, |(_, it)| {
         [
             &it.situation,
             &it.load,
@@ -116,8 +118,19 @@ pub(in crate::lab) fn check_sample_of_reports(seed: u64) {
             &it.timeout,
             &it.nodes,
         ]
-    });
-    check(seed, &cells, judge);
+    }));
+    check(seed, &chosen, judge);
+}
+
+/// The basic cases are each kind of callers in the default cluster, and a slow leader under a heavy
+/// stream in each cluster.
+fn is_basic(cell: &Cell) -> bool {
+    let has_only_callers = cell.followers == Followers::Prompt && cell.load.stream.is_none();
+    match cell.situation {
+        Situation::SlowLeader => has_only_callers || cell.load.callers.is_none(),
+        Situation::Bursts | Situation::EqualDisks => has_only_callers,
+        Situation::Snapshot | Situation::EqualDisksNearTheLoad => false,
+    }
 }
 
 fn judge(seed: u64, cell: Cell) -> Verdict {
@@ -199,7 +212,8 @@ fn take_slow_snapshot(run: &mut Run) -> Verdict {
         let machine = run.sim.machines.get_mut(&FIRST).expect("the leader");
         machine.features.file_time = time;
     };
-    // The followers' lead depends on where in the leader's write the snapshot ends.
+    // The length is random, so that the snapshot ends at any point of the leader's current write.
+    // That point determines how far the followers stay ahead afterwards.
     let length = seconds(20) + Duration::from_millis(run.sim.random().u64(..2000));
     set_snapshot_time(run, Some(length..length + Duration::from_millis(1)));
     let ticket = run.sim.snapshot(FIRST).ok_or("the snapshot is refused")?;
