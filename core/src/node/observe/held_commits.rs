@@ -11,6 +11,11 @@
 //!
 //! The backlog that a burst or a snapshot leaves behind does count. If the remaining load nearly
 //! saturates the disk, that backlog can pause commits for three more periods, and is then reported.
+//!
+//! With election timeouts of several seconds, a report can lapse for a few periods. A follower
+//! drops new entries while its own backlog is full, and if they are large, the leader resends them
+//! only several heartbeats later. Until then that follower does not count as waiting, and this can
+//! last for a whole period.
 
 #[cfg(test)]
 mod tests;

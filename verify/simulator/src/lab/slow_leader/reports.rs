@@ -177,7 +177,14 @@ fn is_reported(run: &mut Run, cell: Cell) -> Verdict {
     let limit = seconds(if is_quick { 25 } else { 60 });
     run.expect(limit, "the disk is not reported", is_slow)?;
     let has_ended = run.run_until(seconds(10), |run| !is_slow(run))?;
-    demand(!has_ended, "the report ends too early")?;
+    if has_ended {
+        // `held_commits.rs` states this limit. Of these loads, only the mixed callers make a
+        // follower drop entries, and only a stream would reveal that loss at once.
+        let drops_entries = cell.load.callers == Some(Callers::Mixed) && cell.load.stream.is_none();
+        let may_lapse = drops_entries && cell.timeout > DEFAULT_TIMEOUT;
+        demand(may_lapse, "the report ends too early")?;
+        run.expect(limit, "the report does not return", is_slow)?;
+    }
     transfers(run, FIRST, SECOND, Sim::transfer)?;
     demand(!is_slow(run), "the report outlasts the leadership")?;
     let before = run.answered_bytes;
