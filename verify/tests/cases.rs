@@ -9,7 +9,8 @@ use std::process::{Command, Output};
 
 use libtest_mimic::{Arguments, Failed, Trial};
 
-/// The number of simulator seeds per test. That many take less than a minute on one core.
+/// The number of simulator seeds per test. Each seed runs the whole lab suite with its large
+/// tables, so such a test can take well over a quarter of an hour on one core.
 const SEEDS: u64 = 25;
 const LAST_SEED: u64 = 1000;
 /// The last seed that runs by default.
