@@ -1,7 +1,7 @@
-//! Keys and values that begin with a dash: which are accepted, and which cause a warning.
+//! Keys and values that begin with a dash: which are accepted as data.
 
 use crate::cluster::Cluster;
-use crate::process::{Ended, biglock};
+use crate::process::biglock;
 
 /// The places of a word `W` in a command.
 const PLACES: [&str; 20] = [
@@ -33,28 +33,20 @@ const PLACES: [&str; 20] = [
     "transfer W",
 ];
 
-/// For each word and place: `.` is accepted, `w` is accepted with a warning, `R` is refused, and
-/// `H` prints the help. Apart from the warnings, this is what release 0.3.3 does.
-const TABLE: [(&str, &str); 20] = [
-    ("-f", "wwwwwwwww ww w ... .. .RR"),
-    ("-V", "wwwwwwwww ww w ... .. .RR"),
-    ("-é", "wwwwwwwww ww w ... .. .RR"),
-    ("-f=x", "wwwwwwwww ww w ... .. .RR"),
-    ("-f=", "wwwwwwwww ww w ... .. .RR"),
-    ("-h=x", "wwwwwwwww ww w ... .. .RH"),
-    ("-h", "HHHHHHHHH ww H ... .. RRH"),
+/// For each word and place: `.` is accepted, `R` is refused, and `H` prints the help.
+const TABLE: [(&str, &str); 13] = [
     ("f", "......... .. . ... .. ..R"),
     ("-", "......... .. . ... .. ..R"),
     ("-1", "......... .. . ... .. .RR"),
-    ("-1=x", "......... .. . ... .. .RR"),
-    ("-=x", "......... .. . ... .. .RR"),
-    ("-la", "......... .. . ... .. .RR"),
-    ("-la=x", "......... .. . ... .. .RR"),
-    ("-f x", "......... .. . ... .. .RR"),
-    ("---f", "......... .. . ... .. .RR"),
+    ("-2.5", "......... .. . ... .. .RR"),
+    ("-h", "HHHHHHHHH R. H ... .. RRH"),
+    ("-hello", "RRRRRRRRR R. R ... .. RRR"),
+    ("-f", "RRRRRRRRR R. R ... .. RRR"),
+    ("-f=x", "RRRRRRRRR R. R ... .. RRR"),
+    ("-1=x", "RRRRRRRRR R. R ... .. RRR"),
+    ("-la", "RRRRRRRRR R. R ... .. RRR"),
     ("--f", "RRRRRRRRR R. R ... .. RRR"),
-    ("-json", "RRRRRRRRR R. R ... .. .RR"),
-    ("-timeout-ms=5", "RRRRRRRRR R. R ... .. .RR"),
+    ("-json", "RRRRRRRRR R. R ... .. RRR"),
     ("--value-fle=x", "RRRRRRRRR R. R ... .. RRR"),
 ];
 
@@ -67,14 +59,13 @@ fn outcome(word: &str, place: &str) -> char {
     match (output.status.code(), &lines[..]) {
         (Some(0), []) => 'H',
         (Some(1), [_]) => '.',
-        (Some(1), [first, _]) if first.contains("warning") && first.contains("`--`") => 'w',
         (Some(2), _) => 'R',
         _ => '?',
     }
 }
 
 #[test]
-fn only_a_key_or_value_like_a_short_flag_causes_a_warning() {
+fn a_mistyped_flag_is_never_taken_as_data() {
     let mut wrong = Vec::new();
     for (word, row) in TABLE {
         let found = String::from_iter(PLACES.map(|place| outcome(word, place)));
@@ -86,19 +77,9 @@ fn only_a_key_or_value_like_a_short_flag_causes_a_warning() {
 }
 
 #[test]
-fn a_word_with_a_warning_stays_data() {
+fn data_that_begins_with_a_dash_is_stored_unchanged() {
     let cluster = Cluster::start(1);
-    let warned = |args: &[&str], words: &[&str]| -> Ended {
-        let ended = cluster.run(args);
-        ended.exited_with(0, words);
-        assert_eq!(ended.stderr.lines().count(), words.len(), "{ended:?}");
-        ended
-    };
-    let put = warned(&["put", "-k", "-p=secret"], &["\"-k\"", "\"-p=...\""]);
-    assert!(!put.stderr.contains("secret"), "{put:?}");
-    assert_eq!(
-        warned(&["get", "-k", "--json"], &["\"-k\""]).stdout,
-        "{\"key\":\"-k\",\"value\":\"-p=secret\"}\n"
-    );
-    assert_eq!(warned(&["list", "-k"], &["\"-k\""]).stdout, "-k\n");
+    cluster.run(&["put", "-1", "-2.5"]).succeeded();
+    assert_eq!(cluster.run(&["get", "-1"]).stdout, "-2.5\n");
+    assert_eq!(cluster.run(&["list", "--after", "--json"]).stdout, "-1\n");
 }

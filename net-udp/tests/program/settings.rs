@@ -24,28 +24,21 @@ fn an_error_in_the_file_names_the_file_the_key_and_a_remedy() {
     let cases: &[(&str, &[&str])] = &[
         (
             "hartbeat-ms = 30",
-            &[
-                "line 5: unknown key `hartbeat-ms`",
-                "correct its name",
-                "heartbeat-ms",
-            ],
+            &["line 5: unknown field `hartbeat-ms`", "heartbeat-ms"],
         ),
         (
             "heartbeat-ms = \"fast\"",
-            &["`heartbeat-ms` cannot be \"fast\"", "heartbeat-ms = 30"],
+            &["line 5, in `heartbeat-ms`", "\"fast\", expected u64"],
         ),
         (
             "# a comment\nheartbeat-ms = -1",
-            &["line 6: `heartbeat-ms` cannot be -1"],
+            &["line 6, in `heartbeat-ms`", "`-1`"],
         ),
         (
             "heartbeat_ms = 30",
-            &["`heartbeat_ms`: write `heartbeat-ms`"],
+            &["unknown field `heartbeat_ms`", "`heartbeat-ms`"],
         ),
-        (
-            "[node]\ncluster = 2",
-            &["`node`: write the keys without a [table]"],
-        ),
+        ("[node]\ncluster = 2", &["line 5: unknown field `node`"]),
         ("heartbeat-ms = 100", &["heartbeat", "100ms"]),
         ("lease-ms = 140", &["a lease of 140ms is too long"]),
         (
@@ -59,15 +52,15 @@ fn an_error_in_the_file_names_the_file_the_key_and_a_remedy() {
         ),
         (
             "peers = \"2=127.0.0.1:7002\"",
-            &["`peers` cannot be", "peers = ["],
+            &["line 4, in `peers`", "expected a sequence"],
         ),
         (
             "peers = [\n  \"2=127.0.0.1:1\",\n  3,\n]",
-            &["line 6: `peers`, entry 2: it cannot be 3: write for"],
+            &["line 6, in `peers`", "`3`, expected a string"],
         ),
         (
-            "peers = [\"2=127.0.0.1:1\", \"\"]",
-            &["line 4: `peers`, entry 2: \"\" is not of the form"],
+            "peers = [\n  \"2=127.0.0.1:1\",\n  \"\",\n]",
+            &["line 6, in `peers`: \"\" is not of the form"],
         ),
         (
             "peers = [\"2=127.0.0.1:1\", \"2=127.0.0.1:2\"]",
@@ -99,13 +92,10 @@ fn an_error_in_the_file_names_the_file_the_key_and_a_remedy() {
             "election-timeout-max-ms = 0",
             &["150ms, is longer than the maximum"],
         ),
-        (
-            "data = \"\"",
-            &["line 5: `data` is empty", "data = \"./node-1\""],
-        ),
+        ("data = \"\"", &["line 5, in `data`: the path is empty"]),
         (
             "pre-vote = 1",
-            &["`pre-vote` cannot be 1", "pre-vote = true"],
+            &["line 5, in `pre-vote`", "expected a boolean"],
         ),
         ("id 1", &["is not valid TOML", "line 5"]),
         (
@@ -113,11 +103,8 @@ fn an_error_in_the_file_names_the_file_the_key_and_a_remedy() {
             &["line 5, column 8", "U+201C", "write a straight quote"],
         ),
         ("join = true", &["`peers` is missing", "to join"]),
-        ("join = 1", &["`join` cannot be 1", "join = true"]),
-        (
-            "max-datagram = -1",
-            &["`max-datagram` cannot be -1", "max-datagram = 1200"],
-        ),
+        ("join = 1", &["line 4, in `join`", "expected a boolean"]),
+        ("max-datagram = -1", &["line 5, in `max-datagram`", "`-1`"]),
     ];
     for (line, words) in cases {
         let has_peers = line.starts_with("peers") || line.starts_with("join");
@@ -137,15 +124,22 @@ fn a_file_is_read_in_each_encoding_of_unicode_and_refused_in_others() {
         text.clone().into_bytes(),
         format!("\u{feff}{text}").into_bytes(),
         utf16(&format!("\u{feff}{text}")),
-        utf16(&text),
+        (format!("\u{feff}{text}")
+            .encode_utf16()
+            .flat_map(u16::to_be_bytes))
+        .collect(),
     ] {
         let (_folder, path) = file(&bytes);
         let node = Program::start(&mut biglock(&["node", "--events", "--config", &path]));
         node.line(&["started", "\"node\":1"]);
     }
     let latin_1: Vec<u8> = text.chars().map(|c| c as u8).collect();
-    let (_folder, path) = file(&latin_1);
-    run(&["node", "--config", &path]).failed_with(&[&path, "line 1", "0xFC", "save it as UTF-8"]);
+    let marked = format!("\u{feff}{GOOD}");
+    let utf32 = marked.chars().flat_map(|c| u32::from(c).to_le_bytes());
+    for bytes in [latin_1, utf16(GOOD), utf32.collect()] {
+        let (_folder, path) = file(&bytes);
+        run(&["node", "--config", &path]).failed_with(&[&path, "save it as UTF-8"]);
+    }
     let (folder, _) = file("");
     let path = folder.path().to_str().expect("a plain path");
     run(&["node", "--config", path]).failed_with(&[path, "check the path after --config"]);

@@ -3,6 +3,7 @@
 //! The text has a fixed-width font, so its width is known without font data.
 
 use maud::{Markup, PreEscaped, html};
+use textwrap::{Options, WordSplitter};
 
 use super::style::{STYLE, without_variables};
 use super::text::cut;
@@ -358,19 +359,9 @@ fn sheets(group: &str, cuts: &[i32], width: i32, height: i32) -> Markup {
 }
 
 /// Wraps text to `columns`. Continuation lines are two characters shorter, for a hanging indent.
-pub(super) fn wrapped(text: &str, columns: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut rest = text.trim();
-    let mut room = columns;
-    while !rest.is_empty() {
-        let end = cut(rest, room.max(8));
-        // Do not leave a single short word on the last line.
-        let short = |end: usize| end < rest.len() && rest[end..].trim().chars().count() < 6;
-        let before = rest[..end].trim_end().rfind(' ').filter(|&at| at > 12);
-        let end = before.filter(|_| short(end)).unwrap_or(end);
-        lines.push(rest[..end].trim_end().to_string());
-        rest = rest[end..].trim_start();
-        room = columns - 2;
-    }
-    lines
+fn wrapped(text: &str, columns: usize) -> Vec<String> {
+    let options = Options::new(columns).word_splitter(WordSplitter::NoHyphenation);
+    let lines = textwrap::wrap(text.trim(), options.subsequent_indent("  "));
+    let lines = lines.iter().filter(|line| !line.is_empty());
+    lines.map(|line| line.trim_start().into()).collect()
 }
