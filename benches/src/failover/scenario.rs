@@ -175,12 +175,11 @@ impl Scenario {
         config
     }
 
-    /// This scenario's Raft settings as flags for `biglock node`. Boolean flags are omitted when
-    /// they have their default value, true, because earlier releases do not know all of them.
+    /// This scenario's Raft settings as flags for `biglock node`.
     pub fn flags(&self) -> Vec<String> {
         let mut flags = self.timeouts.flags().to_vec();
-        flags.extend((!self.pre_vote).then(|| "--pre-vote=false".into()));
-        flags.extend((!self.ordered_succession).then(|| "--ordered-succession=false".into()));
+        flags.push(format!("--pre-vote={}", self.pre_vote));
+        flags.push(format!("--ordered-succession={}", self.ordered_succession));
         flags
     }
 

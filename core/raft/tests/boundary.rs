@@ -144,6 +144,6 @@ fn the_page_of_the_package_lists_its_files() {
     let parts: Vec<&str> = paths.into_iter().filter(is_part).collect();
     for file in files.iter().filter(|file| file.contains('/')) {
         let is_listed = parts.iter().any(|path| file.starts_with(path));
-        assert!(is_listed || file.starts_with("compat"), "{file} is missing");
+        assert!(is_listed, "{file} is missing");
     }
 }

@@ -16,6 +16,5 @@ fn one_file_of_the_workspace_has_unsafe_code() {
     let is_unsafe = |source: &str| names(source, "unsafe") && names(&code_of(source), "unsafe");
     let files = sources().filter(|(_, source)| is_unsafe(source));
     let files: Vec<String> = files.map(|(path, _)| path).collect();
-    // The second is in no package. Its data race shows that ThreadSanitizer works.
-    assert_eq!(files, ["verify/src/stacks.rs", "verify/tools/tsan/race.rs"]);
+    assert_eq!(files, ["verify/src/stacks.rs"]);
 }

@@ -58,25 +58,17 @@ fn the_course_quotes_the_count_of_votes() {
     assert!(is_quoted, "copy `count_votes` to docs/course.md");
 }
 
-/// These scripts take too long for `.ci/run`, which would not notice a renamed test target.
+/// The script takes too long for `.ci/run`, which would not notice a renamed test target.
 #[test]
-fn every_test_target_that_a_script_names_exists() {
-    let scripts: [(&str, &[&str]); 2] = [
-        ("verify/tools/mutants/check", &["core"]),
-        ("verify/tools/tsan/check", &["core", "net-udp"]),
-    ];
-    for (script, packages) in scripts {
-        let text = text_of(&root().join(script));
-        let lists = text.split("targets=(").skip(1);
-        let lists = lists.filter_map(|rest| rest.split(')').next());
-        let names: Vec<&str> = lists.flat_map(str::split_whitespace).collect();
-        assert!(names.contains(&"node"), "{script} has no `targets=(..)`");
-        for name in names.into_iter().filter(|&name| name != "lib") {
-            let exists = packages.iter().any(|package| {
-                let target = root().join(package).join("tests").join(name);
-                target.with_extension("rs").exists() || target.join("main.rs").exists()
-            });
-            assert!(exists, "{script}: there is no test target `{name}`");
-        }
+fn every_test_target_of_the_mutation_script_exists() {
+    let text = text_of(&root().join("verify/tools/mutants/check"));
+    let lists = text.split("targets=(").skip(1);
+    let lists = lists.filter_map(|rest| rest.split(')').next());
+    let names: Vec<&str> = lists.flat_map(str::split_whitespace).collect();
+    assert!(names.contains(&"node"), "it has no `targets=(..)`");
+    for name in names.into_iter().filter(|&name| name != "lib") {
+        let target = root().join("core/tests").join(name);
+        let exists = target.with_extension("rs").exists() || target.join("main.rs").exists();
+        assert!(exists, "there is no test target `{name}`");
     }
 }

@@ -147,11 +147,10 @@ impl Client {
     }
 }
 
-/// Rewrites `address` in the canonical form that all releases can parse. Returns the parsed address
-/// only if it is a host name.
+/// Rewrites `address` in its canonical form. Returns the parsed address only if it is a host name.
 ///
-/// Rejects an address that no node could send to, because a leader of release 0.1.0 would commit it
-/// unchecked. An empty address is allowed, since the nodes may have the address configured.
+/// Rejects an address that no node could send to. An empty address is allowed, since the nodes may
+/// have the address configured.
 fn check_address(address: &mut String) -> Result<Option<NodeAddress>, Refused> {
     if address.is_empty() {
         return Ok(None);

@@ -16,7 +16,7 @@ const RANDOM_BITS: u32 = 40;
 const SHIFT: u32 = 32;
 const MAX: u64 = (1 << 31) - 1;
 
-/// A 31-bit form of a [`ClusterId`]. It is never 0, because older clients without tags send 0.
+/// A 31-bit form of a [`ClusterId`]. It is never 0, which stands for a request without a tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClusterTag(u64);
 

@@ -1,8 +1,8 @@
 //! The encoding of read queries to the key-value store, and of their results.
 //!
 //! A plain `get` query is just the UTF-8 key. All other queries (`Question`) and their results
-//! start with the byte 0xff, which never occurs in UTF-8. An older node treats such a query as a
-//! `get` of a missing key. The client can tell, because that result does not start with 0xff.
+//! start with the byte 0xff, which never occurs in UTF-8. If the result does not start with 0xff,
+//! the client knows that the node has a reader other than `kv_reader`.
 
 use biglock::codec::{Malformed, bounded, encode};
 use biglock::kv::{KvStore, Reply};

@@ -44,8 +44,8 @@ impl Report {
             why.truncate(ends.rfind(|&end| why.is_char_boundary(end)).unwrap_or(0));
         }
         let mut text = String::new();
-        // Identity mismatches go into the `threads` text. The report must keep the wire format of
-        // release 0.1.0, which has no field for them.
+        // Identity mismatches go into the `threads` text. Needed by 0.3.16: its report has no field
+        // for them.
         let refused = matches!(status.no_leader, Some(NoLeader::Mismatched(_)));
         let mismatches = status.mismatches.iter().filter(|_| !refused);
         let mismatches = mismatches.map(|(id, why)| format!("{MISMATCH}{id} {why}"));

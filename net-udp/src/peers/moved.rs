@@ -26,7 +26,7 @@
 //! | it is down, or is a learner that has moved | no messages | no |
 //! | NAT or several interfaces, also with changing source ports | answers | no |
 //! | NAT, and the member has another cluster's data directory | refusals, which are answers | no |
-//! | NAT, and the member runs an older release | answers without a cluster ID | no |
+//! | NAT, and the member does not know its cluster yet | answers without a cluster ID | no |
 //! | NAT, and we only follow it or answer its pre-votes | we send no requests | no |
 //! | NAT, and the member is slow or overloaded | an answer within the delay | no |
 //! | the same with very short election timeouts | an answer within ten seconds | no |

@@ -67,7 +67,6 @@ fn a_socket_gets_the_first_preferred_port_that_is_free() {
     assert_ne!(port(&without_choice), taken);
 }
 
-/// A receiver without the offload is like one of an earlier release.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_batch_arrives_as_its_datagrams_from_the_address_that_was_asked() {

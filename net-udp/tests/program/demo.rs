@@ -101,7 +101,7 @@ fn the_demo_kills_two_leaders_and_reports_both_failovers() {
     );
     assert!(checked["elected"].as_u64() >= Some(3), "{text}");
     assert_eq!(summary["ended_by"], Value::Null);
-    assert_eq!(summary.get("kill"), None, "as in version 0.1.0: {text}");
+    assert_eq!(summary.get("kill"), None, "{text}");
     let writes = &summary["writes"];
     assert_eq!(writes["clients"], 3, "{text}");
     for what in ["appends", "swaps", "reads"] {

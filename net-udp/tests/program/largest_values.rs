@@ -73,3 +73,18 @@ fn the_demo_starts_with_the_largest_values() {
     let ended = demo.ended();
     assert!(!ended.stderr.contains("panicked"), "{ended:?}");
 }
+
+#[test]
+fn a_large_value_is_accepted_while_a_member_is_down() {
+    let mut cluster = Cluster::start(3);
+    cluster.expect(&["put", "small", "1"], "");
+    let value = "x".repeat(100_000);
+    drop(cluster.nodes.pop());
+    cluster.expect(&["put", "before", &value], "");
+
+    cluster.nodes.clear();
+    let restart = |id| cluster.node(id, 3, &crate::cluster::PATIENT);
+    cluster.nodes = vec![restart(1), restart(2)];
+    cluster.expect(&["put", "after", &value], "");
+    cluster.expect(&["get", "before"], &format!("{value}\n"));
+}

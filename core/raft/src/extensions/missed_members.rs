@@ -38,7 +38,8 @@ impl Raft {
     /// that this node does not know as a voter. The candidate's log must be newer than this node's,
     /// and its term must not be higher.
     ///
-    /// Call this before [`admit`](Raft::admit), which forgets an identity mismatch with the sender.
+    /// The message must have passed the identity check. Call this before [`admit`](Raft::admit),
+    /// which forgets an identity mismatch with the sender.
     pub(super) fn await_unknown_candidate(&mut self, now: Time, message: &Message) {
         let (Body::PreVote { last, .. } | Body::RequestVote { last, .. }) = message.body.inner()
         else {
@@ -49,7 +50,7 @@ impl Raft {
         let is_unknown = !self.members().votes(message.from)
             || self.current_mismatch(message.from, now).is_some();
         let is_outrun = *last > self.log.last() && message.term <= self.term();
-        if is_unknown && is_outrun && !self.settings.pre_vote && !self.refuses_address(message) {
+        if is_unknown && is_outrun && !self.settings.pre_vote {
             let timeout = self.settings.election_timeout_max;
             self.ext.pre_votes_until = Some(now + timeout.saturating_mul(PRE_VOTE_PERIOD));
         }

@@ -21,7 +21,7 @@ struct Case {
     leader: Leader,
     end: Time,
     info: RequestInfo,
-    /// Whether nodes notify their clients of a new leader, as those of earlier releases do not.
+    /// Whether nodes notify their clients of a new leader. If not, the notices are lost.
     holds: bool,
 }
 

@@ -16,11 +16,16 @@ use biglock_doubles::HookedTransport;
 
 use super::*;
 use crate::authentication::Tickets;
+use crate::authentication::{self, RENEW};
+use crate::codec::{Fragment, NO_NODE, Part};
 use crate::fragment::Packet;
 use crate::link::system::OperatingSystem;
+use crate::locked_state::TransportState;
+use crate::locked_state::long_messages::To;
 use crate::socket::{Datagrams, Received};
 use crate::transport::Sender;
 use crate::{Keys, UdpConfig, UdpTransport};
+use biglock::NodeId;
 
 const CLUSTER: u64 = 1;
 

@@ -293,7 +293,7 @@ fn kind(error: &ClientError) -> String {
             may_have_run: true, ..
         } => "no answer in time".into(),
         ClientError::TimedOut { .. } => "no answer in time, certainly not run".into(),
-        ClientError::TooLarge { .. } => "longer than an older node accepts".into(),
+        ClientError::TooLarge { .. } => "longer than the node accepts".into(),
         other => other.to_string(),
     }
 }

@@ -145,16 +145,14 @@ const LEAVE: Call = Call {
 
 const CHANGE_MEMBERS: [&str; 2] = ["change_members", "change_members_async"];
 
-const REPORTS: [&str; 9] = [
+const REPORTS: [&str; 7] = [
     "status",
     "metrics",
     "is_leader",
     "leadership",
     "max_command_bytes",
-    "max_command",
     "threads",
     "internals",
-    "engine",
 ];
 
 #[rustfmt::skip]
@@ -167,7 +165,7 @@ pub(super) const CALLS: &[Call] = &[
     row!(commands::call_in_session, ["call"], LED, topic: SESSIONS),
     row!(commands::repeat_in_session, ["call"], LED, topic: SESSIONS),
     row!(commands::close_session, ["call"], LED, topic: SESSIONS),
-    row!(reads::read_barrier, ["read_barrier", "read_barrier_async", "read"], ANY),
+    row!(reads::read_barrier, ["read_barrier", "read_barrier_async"], ANY),
     row!(reads::confirm_leadership, ["confirm_leadership", "confirm_leadership_async"], LED),
     row!(reads::snapshot, ["snapshot", "snapshot_async"], ANY, ends: Ends::WithDisk),
     row!(reads::backup, ["backup"], ANY, forms: &[true], ends: Ends::WithDisk, has_steps: true),

@@ -185,10 +185,10 @@ fn an_execution_that_reaches_a_goal_ends_without_a_failure() {
 }
 
 #[test]
-fn a_quote_may_lack_the_name_of_the_lock() {
+fn a_quote_may_come_from_the_diagram() {
     let mut drawn = diagram(vec![did(0, Act::Wants(FIRST_MONITOR, "count".into()))], "x");
     drawn.locks.insert(FIRST_MONITOR, "server 1".into());
-    assert!(drawn.says("? wants count") && drawn.says("? wants server 1: count"));
+    assert!(drawn.says("? wants server 1: count"));
     assert!(
         !drawn.says("time runs downwards"),
         "the explanation does not count"

@@ -1,7 +1,5 @@
 //! Draws a diagram as text.
 
-use std::collections::BTreeMap;
-
 use super::thread_lines::{self, Line};
 use super::{Cause, Diagram, Journey, Row, Story, messages, signs};
 use crate::output::layout;
@@ -60,15 +58,9 @@ impl Diagram {
     }
 
     /// Whether the failure message or the diagram's text contains `part`. This is how an expected
-    /// failure is recognised. The text is searched both with and without the lock names in `locks`,
-    /// because `part` may quote a diagram from an older release, which omitted those names.
+    /// failure is recognised.
     pub fn says(&self, part: &str) -> bool {
-        let unnamed = Diagram {
-            locks: BTreeMap::new(),
-            ..self.clone()
-        };
-        let texts = [self, &unnamed].map(|diagram| diagram.lines(false, usize::MAX).join("\n"));
-        self.broken.contains(part) || texts.iter().any(|text| text.contains(part))
+        self.broken.contains(part) || self.lines(false, usize::MAX).join("\n").contains(part)
     }
 
     fn lines(&self, explained: bool, width: usize) -> Vec<String> {

@@ -74,7 +74,7 @@ fn millis(tenths: u64) -> f64 {
 pub struct Summary {
     nodes: u64,
     rounds: u32,
-    /// The `--kill` mode. The default, `leader`, is omitted so that the JSON matches release 0.1.0.
+    /// The `--kill` mode. The default, `leader`, is omitted.
     #[serde(skip_serializing_if = "is_leader")]
     pub kill: Kill,
     seed: u64,

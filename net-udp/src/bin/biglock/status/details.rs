@@ -1,5 +1,5 @@
 //! Formats the rows of `biglock status` that come from the details query, such as disk health and
-//! follower progress. Nodes of release 0.1.0 do not support that query.
+//! follower progress.
 
 use std::time::Duration;
 

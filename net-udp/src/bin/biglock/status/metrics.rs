@@ -24,12 +24,8 @@ pub fn page(report: &Report, details: &Details) -> anyhow::Result<String> {
         text: String::new(),
         node: report.status.id.0,
     };
-    let is_known = |name: &str| match name {
-        // Omit this counter, because the status reply does not carry it.
-        "biglock_commands_skipped_total" => false,
-        // Omit the disk metrics for nodes of older releases, which do not monitor their disk.
-        _ => details.disk.is_some() || !name.starts_with("biglock_disk_"),
-    };
+    // Omit this counter, because the status reply does not carry it.
+    let is_known = |name: &str| name != "biglock_commands_skipped_total";
     for metric in details.metrics.all().filter(|metric| is_known(metric.name)) {
         page.add(metric.name, metric.help, metric.kind, [("", metric.value)]);
     }

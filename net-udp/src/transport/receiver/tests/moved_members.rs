@@ -329,7 +329,7 @@ fn a_member_that_refuses_our_requests_is_not_reported() {
 }
 
 #[test]
-fn an_older_release_is_reported_only_if_it_does_not_answer() {
+fn a_member_without_a_cluster_id_is_reported_only_if_it_does_not_answer() {
     let mut scene = Scene::new(OLD);
     let [request, reply] = [pre_vote(), reply()].map(|body| (body.inner().clone(), NEW));
     scene.exchange(LONG, &heartbeat(), &[request.clone(), reply]);
