@@ -16,15 +16,6 @@ use biglock_spec::Watched;
 use biglock_spec::invariants::enforce;
 use biglock_verify_report::diagram::FIRST_MONITOR;
 
-/// Warnings about operations in the small Raft's source for which loom skips some interleavings.
-/// Every model reports these warnings, to show that its search may be incomplete.
-static UNCHECKED: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let notes = Source::of_node().unchecked().into_iter();
-    notes
-        .map(|note| note.trim_end_matches('.').replace('\n', " "))
-        .collect()
-});
-
 pub(super) struct Recorder {
     run: Arc<Run>,
     goals: &'static [&'static str],
@@ -42,13 +33,11 @@ struct Facts {
 
 impl Recorder {
     pub(super) fn of(world: &World, goals: &'static [&'static str]) -> Arc<Recorder> {
-        static RUNS: LazyLock<Result<(), String>> =
-            LazyLock::new(|| Source::of_node().check_threads_and_sleeps());
-        if let Err(advice) = &*RUNS {
-            panic!("{advice}");
+        static SOURCE: LazyLock<Result<Source, String>> = LazyLock::new(Source::of_node);
+        if let Err(advice) = &*SOURCE {
+            panic!("No verdict: {advice}");
         }
         let (run, facts) = (world.run().clone(), Mutex::default());
-        UNCHECKED.iter().for_each(|limit| run.record_limit(limit));
         run.open();
         Arc::new(Recorder { run, goals, facts })
     }

@@ -12,7 +12,7 @@
 //! | `generated/` | one whole node in generated combinations of roles, calls and events |
 //! | `support/network.rs` | the fake network, with the plain nodes |
 //! | `support/properties/` | what must hold in every model, besides its own assertions |
-//! | `source.rs` | finds the sections of `small_raft.rs`, and what loom cannot run there |
+//! | `source.rs` | finds the sections of `small_raft.rs`, and what loom cannot judge there |
 //! | `wording.rs` | the sentences that say how much was searched |
 //! | `lecture_result.rs` | passes the result of `lecture.rs` on to the summary |
 //! | `verdict/` | the program that lists and runs the tests, with those of figure 2 |

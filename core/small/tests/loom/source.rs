@@ -1,13 +1,17 @@
 //! What only the text of `small_raft.rs` shows: sections that have not run, and calls that loom
-//! cannot search. This goes by names, so it misses a renamed import and code in another file.
+//! cannot search. This goes by names, after undoing renamed imports, and includes the other files
+//! that `small_raft.rs` loads.
 
+mod files;
 #[cfg(test)]
 mod tests;
 mod tokens;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use self::tokens::{Token, tokens_of};
+pub use self::files::tokens_of_crate;
+pub use self::tokens::{Token, tokens_of};
 
 const SLEEP: &str = "sleeps on the real clock, which the tests cannot control.\n\
     Call `self.sleep(outside, duration)?` instead. That does not compile inside a critical \
@@ -45,7 +49,12 @@ pub fn missed_orders(name: &str) -> Option<&'static str> {
     match name {
         "try_lock" | "try_read" | "try_write" | "try_recv" => Some(TRY_LOCK),
         "yield_now" | "spin_loop" | "spin_loop_hint" => Some(YIELD),
-        _ => name.starts_with("Atomic").then_some(ATOMIC),
+        _ => {
+            let kind = name.strip_prefix("Atomic")?;
+            let bits = kind.strip_prefix(['I', 'U']);
+            let is_integer = bits.is_some_and(|it| it == "size" || it.parse::<u8>().is_ok());
+            (is_integer || matches!(kind, "Bool" | "Ptr")).then_some(ATOMIC)
+        }
     }
 }
 
@@ -57,6 +66,8 @@ pub type Entered = BTreeSet<(u32, &'static str)>;
 pub struct Section {
     /// Its name.
     pub name: &'static str,
+    /// The file that contains it.
+    pub file: &'static str,
     /// The line of its call of `step` or `enter`.
     pub line: u32,
     /// The function that contains it.
@@ -71,13 +82,17 @@ pub struct Source {
 }
 
 impl Source {
-    /// The file under test.
-    pub fn of_node() -> Source {
-        Source::new(include_str!("../../small_raft.rs"))
+    /// The code under test.
+    ///
+    /// # Errors
+    /// Why the tests can give no verdict on this code, and what to change.
+    pub fn of_node() -> Result<Source, String> {
+        let directory = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+        let code = include_str!("../../small_raft.rs");
+        Source::new(tokens_of_crate(directory, "small_raft.rs", code, &[])?)
     }
 
-    fn new(text: &'static str) -> Source {
-        let all = tokens_of(text);
+    fn new(all: Vec<Token>) -> Result<Source, String> {
         let (mut node, mut functions) = (Vec::new(), Vec::new());
         for item in items_of(&all) {
             let head = &item[..position(item, "{").unwrap_or(item.len())];
@@ -93,54 +108,7 @@ impl Source {
         while let Some(at) = functions.iter().position(|(name, _)| has(&node, name)) {
             node.extend_from_slice(functions.swap_remove(at).1);
         }
-        Source { all, node }
-    }
-
-    /// # Errors
-    /// What to use instead, if the node has a sleep or a thread of std.
-    pub fn check_threads_and_sleeps(&self) -> Result<(), String> {
-        self.advise(|words| match words {
-            [_, "." | "fn", "sleep", _] | ["Self" | "SmallNode", "::", "sleep", _] => None,
-            [.., "sleep" | "park_timeout", "("] => Some(SLEEP),
-            [.., "spawn" | "spawn_scoped", "("] => Some(THREAD),
-            _ => None,
-        })
-    }
-
-    /// # Errors
-    /// What to use instead, if the node's threads use a channel or a `Condvar` of std.
-    pub fn check_channels(&self) -> Result<(), String> {
-        self.advise(|words| match words {
-            [.., "mpsc" | "Condvar", _] | [.., "Sender" | "SyncSender" | "Receiver", "<"] => {
-                Some(CHANNEL)
-            }
-            _ => None,
-        })
-    }
-
-    /// What the node uses although loom cannot search it completely. The models still run, but they
-    /// pass only in part.
-    pub fn unchecked(&self) -> Vec<String> {
-        let clock = self.advise(|words| {
-            matches!(words, ["Instant" | "SystemTime", "::", "now", _]).then_some(CLOCK)
-        });
-        let data =
-            self.advise(|[.., word, _]| matches!(word, "Mutex" | "RwLock").then_some(OTHER_DATA));
-        let orders = self.advise(|[.., word, _]| missed_orders(word));
-        [clock, data, orders, self.check_channels()]
-            .into_iter()
-            .filter_map(Result::err)
-            .collect()
-    }
-
-    /// Returns the first advice for four tokens in a row. It is about the third of them.
-    fn advise(&self, advice: fn([&str; 4]) -> Option<&'static str>) -> Result<(), String> {
-        for row in self.node.windows(4) {
-            if let Some(advice) = advice([row[0].text, row[1].text, row[2].text, row[3].text]) {
-                return Err(format!("small_raft.rs:{} {advice}", row[2].line));
-            }
-        }
-        Ok(())
+        find_unsupported(&node, &all).map_or(Ok(Source { all, node }), Err)
     }
 
     /// The calls of `step` and `enter` whose second argument is a literal name, and such calls of
@@ -159,10 +127,10 @@ impl Source {
                     let has_closure = row[2].text == "," && matches!(row[3].text, "|" | "move");
                     let is_wait = callee.text.contains("wait");
                     if matches!(callee.text, "step" | "enter") || has_closure && !is_wait {
-                        let (name, line) = (text.trim_matches('"'), callee.line);
                         sections.push(Section {
-                            name,
-                            line,
+                            name: text.trim_matches('"'),
+                            file: callee.file,
+                            line: callee.line,
                             function,
                         });
                     }
@@ -190,6 +158,39 @@ impl Source {
         let is_use = |row: &[Token]| row[0].text != "fn" && row[1].text == function;
         self.node.windows(2).any(is_use)
             || include_str!("support/node.rs").contains(&format!(".{function}("))
+    }
+}
+
+/// Returns the first place in `node` that loom cannot judge, with advice. The imports are in `all`.
+fn find_unsupported(node: &[Token], all: &[Token]) -> Option<String> {
+    let renames = Vec::from_iter(all.windows(3).filter(|row| row[1].text == "as"));
+    node.windows(4).find_map(|row| {
+        // Two modules may use one name for different imports, so try every meaning.
+        let mut names = vec![row[2].text];
+        for _ in &renames {
+            for rename in &renames {
+                if names.contains(&rename[2].text) && !names.contains(&rename[0].text) {
+                    names.push(rename[0].text);
+                }
+            }
+        }
+        let advice = |name| advice([row[0].text, row[1].text, name, row[3].text]);
+        names.into_iter().find_map(advice).map(|it| row[2].says(it))
+    })
+}
+
+/// The advice for four tokens in a row, if the third is something that loom cannot judge.
+fn advice(words: [&str; 4]) -> Option<&'static str> {
+    match words {
+        [_, "." | "fn", "sleep", _] | ["Self" | "SmallNode", "::", "sleep", _] => None,
+        [.., "sleep" | "park_timeout", "("] => Some(SLEEP),
+        [.., "spawn" | "spawn_scoped" | "park", "("] => Some(THREAD),
+        [.., "mpsc" | "Condvar", _] | [.., "Sender" | "SyncSender" | "Receiver", "<"] => {
+            Some(CHANNEL)
+        }
+        [.., "Instant" | "SystemTime", "::"] => Some(CLOCK),
+        [.., "Mutex" | "RwLock" | "Barrier" | "Once" | "OnceLock", _] => Some(OTHER_DATA),
+        [.., name, _] => missed_orders(name),
     }
 }
 

@@ -8,13 +8,12 @@ use std::sync::LazyLock;
 use super::record::{self, Event, Vote};
 use super::unseen;
 
-const BYPASSED: &str = "Not checked: the terms of requests. Checked only in part: one vote per \
-    term, and who wins.\n\
-    The test cannot see a direct call of `request_vote`. Write `rpc(request_vote, ..)` instead.";
+const BYPASSED: &str = "the test cannot see a direct call of `request_vote`, so it can miss a \
+    second vote.\n\
+    Write `rpc(request_vote, ..)` instead.";
 
-const UNKNOWN_REPLY: &str = "Not checked: one vote per term, and the terms of requests.\n\
-    Checked only in part: who wins, and that a new term clears the vote.\n\
-    The test cannot read your replies. Add their type to `is_granted` in lecture/network.rs.";
+const UNKNOWN_REPLY: &str = "the test cannot read your replies, so it can miss a second vote.\n\
+    Add their type to `is_granted` in lecture/network.rs.";
 
 thread_local! {
     static HAS_CARRIED_REQUEST: Cell<bool> = const { Cell::new(false) };
@@ -61,13 +60,12 @@ pub fn is_granted(reply: &dyn Any) -> Option<bool> {
 
 /// True if the election sends all its requests through `rpc`.
 pub fn sees_all_requests() -> bool {
-    static IS_BYPASSED: LazyLock<bool> = LazyLock::new(|| unseen::bypasses_rpc(unseen::ELECTION));
+    static IS_BYPASSED: LazyLock<bool> = LazyLock::new(|| unseen::bypasses_rpc(&unseen::ELECTION));
     HAS_CARRIED_REQUEST.get() && !*IS_BYPASSED
 }
 
-/// Says which properties were not checked because the record was incomplete, and how to fix that.
-pub fn unchecked_properties() -> impl Iterator<Item = &'static str> {
+/// If the record was too incomplete to check every property, says why, and how to fix that.
+pub fn unchecked_properties() -> Option<&'static str> {
     let bypassed = (!sees_all_requests()).then_some(BYPASSED);
-    let unknown_reply = HAS_UNKNOWN_REPLY.get().then_some(UNKNOWN_REPLY);
-    bypassed.into_iter().chain(unknown_reply)
+    bypassed.or(HAS_UNKNOWN_REPLY.get().then_some(UNKNOWN_REPLY))
 }

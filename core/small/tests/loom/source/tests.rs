@@ -1,10 +1,11 @@
 use super::*;
 
+fn source(code: String) -> Result<Source, String> {
+    Source::new(tokens_of("small_raft.rs", code.leak()))
+}
+
 fn advice(code: String) -> Result<(), String> {
-    let source = Source::new(code.leak());
-    source.check_threads_and_sleeps()?;
-    source.check_channels()?;
-    source.unchecked().pop().map_or(Ok(()), Err)
+    source(code).map(drop)
 }
 
 #[test]
@@ -40,6 +41,70 @@ fn std_gets_advice_in_the_node_and_its_helpers_but_not_in_the_demo() {
 }
 
 #[test]
+fn the_form_of_an_import_does_not_matter() {
+    for (import, call, expected) in [
+        ("std::sync", "sync::RwLock::new(0)", OTHER_DATA),
+        ("std::sync::*", "Barrier::new(2)", OTHER_DATA),
+        ("std::sync::{Arc, Mutex as A}", "A::new(0)", OTHER_DATA),
+        ("{B as A, std::sync::Mutex as B}", "A::new(0)", OTHER_DATA),
+        ("std::sync::atomic::AtomicU64 as A", "A::new(0)", ATOMIC),
+        ("std::thread::spawn as go", "go(f)", THREAD),
+        ("std::thread::yield_now as pause", "pause()", YIELD),
+        ("std::time::Instant as A", "A::now()", CLOCK),
+    ] {
+        let code = format!("use {import}; impl Node {{ fn f() {{\n{call}; }} }}");
+        assert_eq!(advice(code), Err(format!("small_raft.rs:2 {expected}")));
+        assert_eq!(
+            advice(format!("use {import}; fn main() {{ {call}; }}")),
+            Ok(())
+        );
+    }
+}
+
+#[test]
+fn other_files_are_read() {
+    // These are files of this package, and `source.rs` declares the three in `source/`.
+    let files = |code, skipped| {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let tokens = tokens_of_crate(directory, "root.rs", code, skipped)?;
+        let stems = tokens
+            .iter()
+            .flat_map(|it| Path::new(it.file).file_stem()?.to_str());
+        Ok::<_, String>(Vec::from_iter(BTreeSet::from_iter(stems)).join(" "))
+    };
+    for (code, skipped, expected) in [
+        ("mod source;", &[][..], "files root source tests tokens"),
+        (
+            "mod source;",
+            &["source/tests.rs"],
+            "files root source tokens",
+        ),
+        (
+            "mod source { mod tokens; } mod wording;",
+            &[],
+            "root tokens wording",
+        ),
+        (
+            "#[path = \"source/tokens.rs\"] pub mod a;",
+            &[],
+            "root tokens",
+        ),
+        (
+            "mod source { #[path = \"tokens.rs\"] mod a; }",
+            &[],
+            "root tokens",
+        ),
+        ("fn f() { include!(\"wording.rs\"); }", &[], "root wording"),
+    ] {
+        assert_eq!(files(code, skipped), Ok(expected.into()), "{code}");
+    }
+    for code in ["mod missing;", "include!(concat!(\"wording\", \".rs\"));"] {
+        let error = files(code, &[]).unwrap_err();
+        assert!(error.starts_with("root.rs:1 loads a file"), "{error}");
+    }
+}
+
+#[test]
 fn the_sleep_of_the_node_gets_no_advice() {
     let code = "impl A { fn sleep(&self) { self.sleep(o, d); Self::sleep(self, o, d); } }";
     assert_eq!(advice(code.into()), Ok(()));
@@ -47,12 +112,14 @@ fn the_sleep_of_the_node_gets_no_advice() {
 
 #[test]
 fn each_section_that_has_not_run_is_found() {
-    let source = Source::new(
+    let source = source(
         r#"impl A { fn a() { self.step(outside, "same", |s| wait(s, "a wait", |_| b())); }
         fn b() { self.monitor
             .enter(&mut Outside::claim("thread"), "same", body); }
-        fn c() { self.helper(outside, "third", move |_| ()); self.propose(outside, "line"); } }"#,
-    );
+        fn c() { self.helper(outside, "third", move |_| ()); self.propose(outside, "line"); } }"#
+            .into(),
+    )
+    .unwrap();
     let left = |entered: &[_]| {
         let sections = source.sections_without(&entered.iter().copied().collect());
         Vec::from_iter(sections.iter().map(|it| it.function))

@@ -1,17 +1,30 @@
 //! Splits Rust code that compiles into words, literals and signs, and drops its comments.
 
+/// A word, literal or sign, with its place in the source.
 #[derive(Clone, Copy)]
-pub(super) struct Token {
-    pub(super) text: &'static str,
-    pub(super) line: u32,
+pub struct Token {
+    /// The text, with the quotes of a literal.
+    pub text: &'static str,
+    /// The path of its file.
+    pub file: &'static str,
+    /// Its line, counted from 1.
+    pub line: u32,
 }
 
-pub(super) fn tokens_of(mut code: &'static str) -> Vec<Token> {
+impl Token {
+    /// Begins `message` with this token's file and line.
+    pub fn says(&self, message: &str) -> String {
+        format!("{}:{} {message}", self.file, self.line)
+    }
+}
+
+/// Splits `code`, which is the content of `file`.
+pub fn tokens_of(file: &'static str, mut code: &'static str) -> Vec<Token> {
     let (mut tokens, mut line) = (Vec::new(), 1);
     while !code.is_empty() {
         let (text, rest) = code.split_at(first_length(code.as_bytes()));
         if !text.trim_ascii().is_empty() && !text.starts_with("//") && !text.starts_with("/*") {
-            tokens.push(Token { text, line });
+            tokens.push(Token { text, file, line });
         }
         line += text.bytes().filter(|&byte| byte == b'\n').count() as u32;
         code = rest;

@@ -1,6 +1,5 @@
 //! All tests. Only the first failure is reported, so those with the shortest reports come first.
 
-use biglock_small_loom::source::Source;
 use biglock_small_loom::support::Model;
 use biglock_small_loom::{generated, one_node, two_nodes};
 
@@ -12,23 +11,13 @@ pub(crate) struct Test {
 }
 
 pub(crate) enum Body {
-    /// Reads the text of the node.
-    Source(fn(&Source) -> Result<(), String>),
     /// Runs plain `Raft` values.
     Plain(fn()),
     /// Runs under loom.
     Model(&'static Model),
 }
 
-/// It runs before any selection of models, because their results mean nothing if it fails.
-pub(crate) const PRECONDITION: &Test = &TESTS[0];
-
 pub(crate) const TESTS: &[Test] = &[
-    source(
-        "source::threads_and_sleeps",
-        Source::check_threads_and_sleeps,
-    ),
-    source("source::channels", Source::check_channels),
     plain("figure_2::later_term", figure_2::later_term),
     plain("figure_2::earlier_term", figure_2::earlier_term),
     plain("figure_2::one_vote", figure_2::one_vote),
@@ -64,11 +53,6 @@ pub(crate) const TESTS: &[Test] = &[
     model("generated::histories", &generated::HISTORIES),
     model("generated::walks", &generated::WALKS),
 ];
-
-const fn source(name: &'static str, check: fn(&Source) -> Result<(), String>) -> Test {
-    let body = Body::Source(check);
-    Test { name, body }
-}
 
 const fn plain(name: &'static str, test: fn()) -> Test {
     let body = Body::Plain(test);

@@ -21,6 +21,7 @@ use std::process::ExitCode;
 #[cfg(biglock_loom)]
 fn main() -> ExitCode {
     use biglock_small_loom::lecture_result::LectureResult;
+    use biglock_small_loom::source::Source;
 
     match options::Options::read() {
         Ok(options) if options.only_lists => {
@@ -32,7 +33,17 @@ fn main() -> ExitCode {
         Ok(options) => {
             let lecture = LectureResult::take(env!("CARGO_TARGET_TMPDIR"));
             let lecture = lecture.filter(|_| options.has_election);
-            summary::print(lecture, &run::until_failure(&options), &options)
+            if options.tests.is_empty() {
+                return summary::print(lecture, None, &options);
+            }
+            // Read the source before any model starts: a thread of std can abort the process.
+            match Source::of_node() {
+                Ok(source) => {
+                    let outcomes = run::until_failure(&options);
+                    summary::print(lecture, Some((&source, &outcomes)), &options)
+                }
+                Err(why) => summary::print_no_verdict(lecture, &why),
+            }
         }
         Err(why) => {
             eprintln!("error: {why}");

@@ -4,7 +4,7 @@
 use std::env;
 use std::num::NonZero;
 
-use crate::list::{Body, PRECONDITION, TESTS, Test};
+use crate::list::{TESTS, Test};
 
 /// The executions after which a model gets a bound: about six seconds of one core.
 const BUDGET: usize = 10_000;
@@ -52,15 +52,11 @@ impl Options {
             let matches = |word: &&str| name == *word || !is_exact && name.contains(word);
             (wanted.is_empty() || wanted.iter().any(matches)) && !skipped.iter().any(matches)
         };
-        let mut tests = Vec::from_iter(TESTS.iter().filter(|test| is_selected(test.name)));
+        let tests = Vec::from_iter(TESTS.iter().filter(|test| is_selected(test.name)));
         if tests.is_empty() && !LECTURE.into_iter().any(is_selected) {
             return Err(
                 "no test matches that name. `cargo verify-small --list` lists all tests".into(),
             );
-        }
-        let has_model = tests.iter().any(|test| matches!(test.body, Body::Model(_)));
-        if has_model && !only_lists && !is_selected(PRECONDITION.name) {
-            tests.insert(0, PRECONDITION);
         }
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         Ok(Options {

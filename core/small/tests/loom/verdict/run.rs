@@ -7,7 +7,6 @@ use std::sync::{Arc, Once, OnceLock};
 use std::thread;
 use std::time::Duration;
 
-use biglock_small_loom::source::Source;
 use biglock_small_loom::support::locked;
 
 use crate::list::{Body, Test};
@@ -45,25 +44,20 @@ pub(crate) fn until_failure(options: &Options) -> Vec<Outcome> {
         result: OnceLock::new(),
     }));
     let jobs: &'static [Job] = jobs.leak();
-    // The text is read before any model starts: a thread of std can abort the process under loom.
-    let reads_source = |job: &&Job| matches!(job.test.body, Body::Source(_));
-    let first = jobs.iter().take_while(reads_source).count();
+    start_workers(jobs, options);
     let mut outcomes = Vec::new();
-    for part in [&jobs[..first], &jobs[first..]] {
-        start_workers(part, options);
-        for job in part {
-            let result = job.await_result();
-            let progress = std::mem::take(&mut *locked(&job.search.0));
-            let (test, failure) = (job.test, report(job.test, result, &progress));
-            let has_failed = failure.is_some();
-            outcomes.push(Outcome {
-                test,
-                progress,
-                failure,
-            });
-            if has_failed {
-                return outcomes;
-            }
+    for job in jobs {
+        let result = job.await_result();
+        let progress = std::mem::take(&mut *locked(&job.search.0));
+        let (test, failure) = (job.test, report(job.test, result, &progress));
+        let has_failed = failure.is_some();
+        outcomes.push(Outcome {
+            test,
+            progress,
+            failure,
+        });
+        if has_failed {
+            break;
         }
     }
     outcomes
@@ -89,7 +83,6 @@ fn start_workers(jobs: &'static [Job], options: &Options) {
 impl Job {
     fn run(&self, budget: usize) -> Result<(), String> {
         let result = match self.test.body {
-            Body::Source(check) => return check(&Source::of_node()),
             Body::Plain(test) => panic::catch_unwind(test),
             Body::Model(it) => {
                 panic::catch_unwind(AssertUnwindSafe(|| self.search.run(it, budget)))
@@ -134,7 +127,6 @@ fn report(test: &Test, result: Result<(), String>, progress: &Progress) -> Optio
         trace, executions, ..
     } = progress;
     match (&test.body, result) {
-        (Body::Source(_), result) => result.err(),
         (Body::Plain(_), result) => Some(format!(
             "`Raft` breaks figure 2 of the paper. Its rules are in core/raft/src/paper.\n\n\
              Broken: {}",

@@ -15,24 +15,30 @@ use crate::options::{BUDGET_VARIABLE, Options};
 use crate::run::Outcome;
 use crate::search::{Depth, ENTERED, LAST_RESORT, Progress};
 
+/// Reports that the tests cannot judge the small Raft, for the reason `why`.
+pub(crate) fn print_no_verdict(lecture: Option<LectureResult>, why: &str) -> ExitCode {
+    if let Some(lecture) = lecture {
+        println!("\n{}", lecture.text);
+    }
+    println!("\nNo verdict: {}", why.replace('\n', "\n        "));
+    ExitCode::from(2)
+}
+
+/// `node` is the small Raft's source with the outcomes of its tests, unless none was selected.
 pub(crate) fn print(
     lecture: Option<LectureResult>,
-    outcomes: &[Outcome],
+    node: Option<(&Source, &[Outcome])>,
     options: &Options,
 ) -> ExitCode {
-    let source = Source::of_node();
-    if let Some(Outcome {
-        test,
-        failure: Some(report),
-        ..
-    }) = outcomes.last()
+    if let Some((source, outcomes)) = node
+        && let Some(Outcome {
+            test,
+            failure: Some(report),
+            ..
+        }) = outcomes.last()
     {
         println!("{report}\n");
-        // A failed check of the source has already given its advice.
-        if !matches!(test.body, Body::Source(_)) {
-            print_unchecked(&source);
-        }
-        print_sections(&source, false);
+        print_sections(source, false);
         if let Some(lecture) = lecture {
             println!("{}", lecture.text);
         }
@@ -49,13 +55,13 @@ pub(crate) fn print(
         blocks.push("The lecture's election has left no result for this summary.".into());
         is_complete = false;
     }
-    if !outcomes.is_empty() {
-        is_complete &= print_gaps(&source, outcomes, options);
-        blocks.push(block("The small Raft:", &totals(&source, outcomes)));
+    if let Some((source, outcomes)) = node {
+        is_complete &= print_gaps(source, outcomes, options);
+        blocks.push(block("The small Raft:", &totals(source, outcomes)));
     }
     let verdict = if !is_complete {
         "Passed in part. The lines above say what was not checked."
-    } else if outcomes.len() == TESTS.len() {
+    } else if options.tests.len() == TESTS.len() {
         "Passed. `cargo verify` checks the protocol in depth."
     } else {
         "Passed. Only the selected tests have run."
@@ -68,16 +74,11 @@ pub(crate) fn print(
 /// The small Raft's lines of the summary: one for the models of each extent, one for the other
 /// tests, and one for the coverage.
 fn totals(source: &Source, outcomes: &[Outcome]) -> Vec<String> {
-    let has_unchecked_code = !source.unchecked().is_empty();
     let is_model = |it: &&Outcome| matches!(it.test.body, Body::Model(_));
     let (models, others): (Vec<_>, Vec<_>) = outcomes.iter().partition(is_model);
     let mut groups: BTreeMap<Extent, Vec<usize>> = BTreeMap::new();
     for Outcome { progress, .. } in models {
-        let extent = if has_unchecked_code {
-            Extent::Partial
-        } else {
-            extent_of(progress)
-        };
+        let extent = extent_of(progress);
         if progress.scenarios > progress.scenarios_without_room {
             groups.entry(extent).or_default().push(progress.executions);
         }
@@ -147,9 +148,8 @@ fn print_gaps(source: &Source, outcomes: &[Outcome], options: &Options) -> bool 
     for outcome in &unreached {
         println!("No generated scenario has reached this outcome: {outcome}.");
     }
-    let has_all_code = print_unchecked(source);
     let has_all_sections = print_sections(source, outcomes.len() == TESTS.len());
-    partial.is_empty() && unreached.is_empty() && has_all_code && has_all_sections
+    partial.is_empty() && unreached.is_empty() && has_all_sections
 }
 
 fn print_partial(Outcome { test, progress, .. }: &Outcome) {
@@ -192,15 +192,6 @@ fn unreached(results: &[Outcome]) -> Vec<&'static str> {
     unreached
 }
 
-/// Names the code that loom cannot search completely, and returns whether there is none.
-fn print_unchecked(source: &Source) -> bool {
-    let notes = source.unchecked();
-    for note in &notes {
-        println!("Not checked: {note}");
-    }
-    notes.is_empty()
-}
-
 /// Names the sections that no test has entered, and returns whether there is none. Unless all tests
 /// have run, it names only those that no test can enter.
 fn print_sections(source: &Source, has_all_tests: bool) -> bool {
@@ -208,13 +199,14 @@ fn print_sections(source: &Source, has_all_tests: bool) -> bool {
     left.retain(|it| has_all_tests || !source.is_called(it.function));
     for Section {
         name,
+        file,
         line,
         function,
     } in &left
     {
         println!(
             "No test has entered the critical section \"{name}\" in `{function}` \
-             (small_raft.rs:{line})."
+             ({file}:{line})."
         );
     }
     if !left.is_empty() {
