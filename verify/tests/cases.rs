@@ -9,17 +9,27 @@ use std::process::{Command, Output};
 
 use libtest_mimic::{Arguments, Failed, Trial};
 
-/// The number of simulator seeds per test. Each seed runs the whole lab suite with its large
-/// tables, so such a test can take well over a quarter of an hour on one core.
+/// The number of simulator seeds per test.
 const SEEDS: u64 = 25;
 const LAST_SEED: u64 = 1000;
 /// The last seed that runs by default.
 const ORDINARY_SEEDS: u64 = 100;
 
+/// The lab tests that run a large table of cases for each seed, by the start of their names. One
+/// seed of these takes far longer than one of all other tests together, so they run only with the
+/// first seed of each range.
+const LARGE_TABLES: [&str; 5] = [
+    "giving_way::every_combination",
+    "missed_members::",
+    "slow_leader::",
+    "swarm::goals_are_reached",
+    "timeout_ranges::",
+];
+
 fn main() -> io::Result<()> {
     let args = Arguments::from_args();
     let cases = if cfg!(biglock_loom) {
-        [models()?, drawings(), seeds()].concat()
+        [models()?, drawings(), seeds()?].concat()
     } else {
         Vec::new()
     };
@@ -27,11 +37,11 @@ fn main() -> io::Result<()> {
     libtest_mimic::run(&args, trials).exit();
 }
 
-/// A test that runs `biglock-verify` once with the given arguments.
+/// A test that runs `biglock-verify` once for each list of arguments.
 #[derive(Clone)]
 struct Case {
     name: String,
-    args: Vec<String>,
+    runs: Vec<Vec<String>>,
     /// Whether it runs only with `--run-ignored`.
     ignored: bool,
 }
@@ -40,7 +50,7 @@ impl Case {
     fn new(name: &str, args: &[&str], ignored: bool) -> Case {
         Case {
             name: name.into(),
-            args: args.iter().map(|arg| arg.to_string()).collect(),
+            runs: vec![args.iter().map(|arg| arg.to_string()).collect()],
             ignored,
         }
     }
@@ -52,12 +62,13 @@ impl Case {
 
     /// Runs the case in a separate process, because a model that fails leaves its threads behind.
     fn check(&self) -> Result<(), Failed> {
-        let output = program().args(&self.args).output()?;
-        if output.status.success() {
-            Ok(())
-        } else {
-            Err(Failed::from(text(&output)))
+        for args in &self.runs {
+            let output = program().args(args).output()?;
+            if !output.status.success() {
+                return Err(Failed::from(text(&output)));
+            }
         }
+        Ok(())
     }
 }
 
@@ -112,13 +123,25 @@ fn names(args: &[&str]) -> io::Result<Vec<String>> {
 }
 
 /// Returns one case per range of seeds, which runs the simulator's lab suite with those seeds.
-fn seeds() -> Vec<Case> {
-    let blocks = (1..=LAST_SEED).step_by(SEEDS as usize);
+fn seeds() -> io::Result<Vec<Case>> {
+    let tests = names(&["labs", "--list"])?;
+    for table in LARGE_TABLES {
+        let exists = tests.iter().any(|test| test.starts_with(table));
+        assert!(exists, "no lab test begins with {table}");
+    }
     let case = |from: u64| {
         let to = from + SEEDS - 1;
-        let seeds = format!("{from}-{to}");
-        let args = ["--seeds", &seeds, "--jobs", "1"];
-        Case::new(&format!("seeds-{seeds}"), &args, to > ORDINARY_SEEDS)
+        let run = |test: &String| {
+            let is_large = LARGE_TABLES.iter().any(|table| test.starts_with(table));
+            let seeds = format!("{from}-{}", if is_large { from } else { to });
+            let args = ["labs", test, "--exact", "--seeds", &seeds, "--jobs", "1"];
+            args.map(String::from).into()
+        };
+        Case {
+            name: format!("seeds-{from}-{to}"),
+            runs: tests.iter().map(run).collect(),
+            ignored: to > ORDINARY_SEEDS,
+        }
     };
-    blocks.map(case).collect()
+    Ok((1..=LAST_SEED).step_by(SEEDS as usize).map(case).collect())
 }
