@@ -17,13 +17,14 @@
 //!
 //! **What is explored.** The search covers every order in which the threads can acquire the node's
 //! lock, your monitors, and the oneshot channels that carry replies to callers. A wait with a
-//! timeout may time out at any moment. A [finer search](Check::strict) then samples additional
-//! context switches.
+//! timeout may time out at any moment. A [finer search](Check::without_finer_search) then samples
+//! additional context switches.
 //!
 //! **What is not explored.** Loom cannot see the locks, atomics and channels of `std`. It never
-//! switches threads between two operations on them, and a thread that blocks on one hangs. A check
-//! also does not cover threads that your program spawns itself, more than four threads, real time,
-//! disks, networks, or nodes other than the leader.
+//! switches threads between two operations on them, and a thread that blocks on one hangs. If your
+//! package uses such a lock or atomic, the verdict names the first one. A check also does not cover
+//! threads that your program spawns itself, more than four threads, real time, disks, networks, or
+//! nodes other than the leader.
 //!
 //! Loom also misses some orders of its own atomics, `try_lock` and `yield_now`. If your package
 //! uses them, its checks still run and pass, but hold only "in the searched part".
@@ -39,9 +40,9 @@ use std::sync::OnceLock;
 use biglock_models::harness::Model;
 use biglock_models::in_process;
 pub use biglock_models::scenario::{Scenario, Setup};
+use biglock_verify_report::blind_spots;
 use biglock_verify_report::goal_diagrams::{self, Drawn};
 use biglock_verify_report::html::Scope;
-use biglock_verify_report::missed_orders;
 use biglock_verify_report::options::Options;
 use biglock_verify_report::report::check_writable::try_to_write;
 use biglock_verify_report::report::failures::{self, Outcome};
@@ -79,7 +80,7 @@ pub struct Check {
     model: Model,
     body: fn(&Scenario),
     finds: Option<&'static str>,
-    is_strict: bool,
+    skips_finer_search: bool,
 }
 
 /// The check that runs in this process.
@@ -110,7 +111,7 @@ impl Check {
             },
             body,
             finds: None,
-            is_strict: false,
+            skips_finer_search: false,
         }
     }
 
@@ -129,17 +130,16 @@ impl Check {
         self
     }
 
-    /// Makes a failure in the finer search fail the check, with a counterexample.
+    /// Turns off the finer search. The check then holds only "in the searched part".
     ///
     /// The finer search runs after the other searches have passed, for a limited number of
     /// executions. It also switches threads after an unlock and before a `KvStore` read, and it can
     /// delay a wake-up until 1 ms before the wait's deadline.
     ///
-    /// Without this option, a check that fails only in the finer search still passes, with the
-    /// verdict "holds in the searched part". A check with [`finds`](Check::finds) skips the finer
-    /// search unless it is strict.
-    pub const fn strict(mut self) -> Check {
-        self.is_strict = true;
+    /// That can fail a correct program, for example if the check records a result just after an
+    /// unlock, and assumes that no other thread has run in between.
+    pub const fn without_finer_search(mut self) -> Check {
+        self.skips_finer_search = true;
         self
     }
 }
@@ -161,9 +161,6 @@ struct Args {
     /// Only for this program itself.
     #[arg(long, hide = true, requires = "child")]
     plain: bool,
-    /// Only for this program itself.
-    #[arg(long, hide = true, requires = "child")]
-    patient: bool,
     /// Only for this program itself.
     #[arg(long, hide = true, requires = "scripted")]
     probe: bool,
@@ -192,7 +189,6 @@ pub fn main(checks: &'static [Check], golden: &str) -> ExitCode {
     if let Some(name) = &args.child {
         in_process::select_users_check(args.scripted);
         in_process::select_plain_search(args.plain);
-        in_process::select_patient_search(args.patient);
         in_process::select_probe(args.probe);
         in_process::select_finer_search(args.finer);
         return child(checks, name, args.reaching.as_deref());
@@ -283,15 +279,17 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     let planned = chosen.iter().map(|check| {
         let run = Run::of_user(&program, check.model.name).echoes(args.nocapture);
         let mut planned = Planned::new(check.model.row("threads"), run, check.finds);
-        planned.is_strict = check.is_strict;
+        planned.skips_finer_search = check.skips_finer_search;
         planned
     });
     let mut outcomes = Batch::default().run(&planned.collect::<Vec<_>>(), options.at_once());
     let mut rows: Vec<ModelRow> = outcomes.iter().map(Outcome::row_with_places).collect();
     let all_ran = options.filter.is_none() && rows.len() == checks.len();
     let compared = compare(&mut rows, golden, options.bless, all_ran);
-    let shown = with_missed_orders(&rows);
-    print(&shown, &limits(&outcomes), options.show);
+    let blind_spots = blind_spots::find(&SOURCES);
+    let shown = with_missed_orders(&rows, &blind_spots.missed_orders);
+    let caveat = blind_spots.unseen.unwrap_or_default();
+    print(&shown, &caveat, &limits(&outcomes), options.show);
     failures::print_skipped(chosen.len() - rows.len());
     let Compared { gone, new, note } = compared?;
     if let Some(note) = note {
@@ -311,6 +309,7 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
             others: checks.len() - rows.len(),
             gone: gone.clone(),
             golden: golden.display().to_string(),
+            caveat,
             ..Scope::default()
         };
         report.models(&shown, &scope)?;
@@ -350,10 +349,10 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
 ///
 /// A source scan cannot tell which checks execute those operations, so all checks get the caveats.
 /// `--json` uses the original rows, which list only the limits observed during a search.
-fn with_missed_orders(rows: &[ModelRow]) -> Vec<ModelRow> {
-    let (limits, mut rows) = (missed_orders::find(&SOURCES), rows.to_vec());
+fn with_missed_orders(rows: &[ModelRow], limits: &[String]) -> Vec<ModelRow> {
+    let mut rows = rows.to_vec();
     for row in rows.iter_mut().filter(|row| row.found.is_none()) {
-        for limit in &limits {
+        for limit in limits {
             row.bounds.insert(limit.clone(), row.searched.count());
         }
     }
@@ -404,8 +403,8 @@ fn compare(
     Ok(Compared { gone, new, note })
 }
 
-/// Returns the `LIMITS` text. If any check ran the finer search (see `Check::strict`), appends a
-/// description of that search and its execution budget.
+/// Returns the `LIMITS` text. If any check ran the finer search, appends a description of that
+/// search and its execution budget.
 fn limits(outcomes: &[Outcome]) -> String {
     let budgets = BTreeSet::from_iter(outcomes.iter().flat_map(|it| it.places.finer_budget));
     let budget = match (budgets.first(), budgets.last()) {
@@ -422,12 +421,12 @@ fn limits(outcomes: &[Outcome]) -> String {
     )
 }
 
-fn print(rows: &[ModelRow], limits: &str, show: bool) {
+fn print(rows: &[ModelRow], caveat: &str, limits: &str, show: bool) {
     let passed: Vec<ModelRow> = rows.iter().filter(|row| row.passed()).cloned().collect();
     print_diagrams(&passed, show);
     println!("{}", model_table(rows));
     let (broken, whole): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.found.is_some());
-    for line in summary::of_threads(&whole, "check", ", no bound") {
+    for line in summary::of_threads(&whole, "check", caveat, ", no bound") {
         layout::print(&line);
     }
     if !broken.is_empty() {

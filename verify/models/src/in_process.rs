@@ -15,7 +15,7 @@ use biglock_verify_report::workers::{WorkerMessage, output, send};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::harness::repetition::{DIFFER, REMEDY};
-use crate::harness::{self, Found, Model, Until, causes, finer, mode, patience, stages, timers};
+use crate::harness::{self, Found, Model, Until, causes, finer, mode, stages, timers};
 use crate::history::{Event, of_threads};
 use crate::{lock_order, places};
 
@@ -23,7 +23,6 @@ use crate::{lock_order, places};
 pub use {
     finer::select_finer_search,
     mode::select_users_check,
-    patience::select_patient_search,
     stages::{select_plain_search, select_probe},
 };
 
@@ -211,7 +210,6 @@ pub fn broke(executions: u64, goals: BTreeMap<String, u64>, events: Vec<Event>, 
     places.causes = causes::of(&message);
     places.needs_plain_search = is_further_search()
         && (causes::is_unseen_wait(&message) || causes::is_unseen_timeout(&message));
-    places.needs_patient_search = patience::is_overdue();
     end_with(move || {
         send_places(&places);
         let diagram = of_threads(&events, &message);

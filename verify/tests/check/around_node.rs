@@ -12,49 +12,55 @@ use biglock_verify::user_checks::{Check, Scenario, Setup};
 use crate::misused::Sum;
 
 const SECOND: Duration = Duration::from_secs(1);
+const TIMELY: &str = "holds in the searched part;as `Setup::timely_replies` states";
 
 /// Each check's property (the second argument) holds its expected output: substrings, separated by
 /// `;`, that the verdict must contain in this order.
 #[rustfmt::skip]
 pub const CHECKS: &[Check] = &[
-    Check::new("acknowledges", "holds in every interleaving", 2, |s| server(s, true)),
-    Check::new("forgets-to-wait", "FAILED;it is missing;replied late", 2, |s| server(s, false)),
+    Check::new("acknowledges", "holds in every interleaving", 2, |s| {
+        server(s, Setup::default(), true)
+    }),
+    Check::new("forgets-to-wait", "FAILED;it is missing;replied late;!timely", 2, |s| {
+        server(s, Setup::default(), false)
+    }),
+    Check::new("forgets-to-wait-timely", "FAILED;it is missing", 2, |s| server(s, timely(), false)),
     Check::new("reads-after-wait", "holds in every listed case", 1, |s| reads(s, false)),
     Check::new("reads-before-wait", "FAILED;it is missing", 1, |s| reads(s, true)),
     Check::new("waits-again", "holds in every listed case", 1, |s| {
         impatient(s, Setup::default(), false)
     }),
-    Check::new("proposes-again", "FAILED;not once;timed out", 1, |s| {
-        impatient(s, Setup::default().slow_network(), true)
-    }),
-    Check::new("would-propose-again", "holds in the searched part;fails;slow_network", 1, |s| {
+    Check::new("proposes-again", "FAILED;not once;timed out;`Setup::timely_replies`", 1, |s| {
         impatient(s, Setup::default(), true)
     }),
-    Check::new("short-timeout", "FAILED;timed out", 1, |s| expects_reply(s, 299)),
-    Check::new("long-timeout", "holds in the searched part;300 ms", 1, |s| expects_reply(s, 300)),
-    Check::new("endless-timeout", "holds in every listed case", 1, |s| expects_reply(s, u64::MAX)),
-    Check::new("long-timeout-observed", "holds in the searched part;300 ms", 2, |s| {
-        let (node, _) = leader(s, Setup::default());
+    Check::new("proposes-again-slow", "FAILED;not once;timed out;!timely", 1, |s| {
+        impatient(s, Setup::default().slow_network(), true)
+    }),
+    Check::new("proposes-again-timely", TIMELY, 1, |s| impatient(s, timely(), true)),
+    Check::new("slow-and-timely", "FAILED;contradicts", 1, |s| {
+        impatient(s, timely().slow_network(), false)
+    }),
+    Check::new("timeout", "FAILED;timed out", 1, |s| expects_reply(s, Setup::default(), 60_000)),
+    Check::new("timeout-timely", TIMELY, 1, |s| expects_reply(s, timely(), 1)),
+    Check::new("endless-timeout", "holds in every listed case", 1, |s| {
+        expects_reply(s, Setup::default(), u64::MAX)
+    }),
+    Check::new("timeout-observed", TIMELY, 2, |s| {
+        let (node, _) = leader(s, timely());
         let other = node.clone();
         s.thread("ann", move |_| assert!(node.propose(append()).unwrap().wait_for(SECOND).is_ok()));
         s.thread("bob", move |_| assert!(other.is_leader()));
     }),
-    Check::new("long-deadline", "holds in the searched part;300 ms", 1, |s| {
-        let ((node, _), results) = (leader(s, Setup::default()), sum(s));
+    Check::new("deadline-timely", TIMELY, 1, |s| {
+        let ((node, _), results) = (leader(s, timely()), sum(s));
         s.thread("ann", move |outside| {
             propose_and_count(&node, &results);
             sleep_until(&results, outside, Time::ZERO + SECOND);
             assert_counted(&results, outside);
         });
     }),
-    Check::new("long-pause", "holds in the searched part;300 ms", 2, |s| {
-        let ((node, _), there) = (leader(s, Setup::default().upkeep()), s.clone());
-        s.thread("ann", move |outside| {
-            let proposal = node.propose(append()).unwrap();
-            there.pass_time(outside, Time::from_millis(600));
-            proposal.wait().unwrap();
-        });
-    }),
+    Check::new("pause", "FAILED;`Setup::timely_replies`", 2, |s| pause(s, Setup::default())),
+    Check::new("pause-timely", TIMELY, 2, |s| pause(s, timely())),
     Check::new("slow-state", "holds in every interleaving", 2, |s| slow_state(s, false)),
     Check::new("barrier-for-wait", "FAILED;it is missing;replied late", 2, |s| slow_state(s, true)),
     Check::new("appends", "holds in every interleaving", 2, appends),
@@ -154,6 +160,10 @@ impl StateMachine for SlowStore {
     }
 }
 
+pub fn timely() -> Setup {
+    Setup::default().timely_replies()
+}
+
 fn append() -> Command {
     Command::append("marks", "x")
 }
@@ -200,8 +210,8 @@ fn sleep_until(clock: &Monitor<Sum>, outside: &mut Outside, end: Time) -> Time {
     })
 }
 
-fn server(scenario: &Scenario, waits: bool) {
-    let (node, store) = leader(scenario, Setup::default());
+fn server(scenario: &Scenario, setup: Setup, waits: bool) {
+    let (node, store) = leader(scenario, setup);
     let sent = sum(scenario);
     let received = sent.clone();
     scenario.thread("server", move |outside| {
@@ -228,10 +238,21 @@ fn reads(scenario: &Scenario, is_early: bool) {
     });
 }
 
-fn expects_reply(scenario: &Scenario, millis: u64) {
-    alone(scenario, move |node, _| {
+fn expects_reply(scenario: &Scenario, setup: Setup, millis: u64) {
+    let (node, _) = leader(scenario, setup);
+    scenario.thread("ann", move |_| {
         let proposal = node.propose(append()).unwrap();
         assert!(proposal.wait_for(Duration::from_millis(millis)).is_ok());
+    });
+}
+
+/// Assumes that a proposal commits before the node gives it up.
+fn pause(scenario: &Scenario, setup: Setup) {
+    let ((node, _), there) = (leader(scenario, setup.upkeep()), scenario.clone());
+    scenario.thread("ann", move |outside| {
+        let proposal = node.propose(append()).unwrap();
+        there.pass_time(outside, Time::from_millis(600));
+        proposal.wait().unwrap();
     });
 }
 

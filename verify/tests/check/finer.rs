@@ -14,42 +14,31 @@ use crate::around_node::sum;
 #[rustfmt::skip]
 pub const CHECKS: &[Check] = &[
     Check::new("sends-inside", "holds in every interleaving;budget is 200", 2, tickets::<true>),
-    Check::new("sends-inside-strict", "holds in every interleaving", 2, tickets::<true>).strict(),
-    Check::new("sends-after", "holds in the searched part;overtaken;`Check::strict`", 2,
+    Check::new("sends-after", "FAILED;overtaken;after an unlock;`Check::without_finer_search`", 2,
         tickets::<false>),
-    Check::new("sends-after-strict", "FAILED;overtaken;after an unlock", 2, tickets::<false>)
-        .strict(),
-    Check::new("sends-after-unfound", "FAILED;no execution failed", 2, tickets::<false>)
+    Check::new("opts-out", "holds in the searched part;turns off the finer search;!budget", 2,
+        tickets::<false>).without_finer_search(),
+    Check::new("sends-inside-unfound", "FAILED;no execution failed", 2, tickets::<true>)
         .finds("overtaken"),
     Check::new("sends-after-found", "1 expected failure found", 2, tickets::<false>)
-        .finds("overtaken").strict(),
+        .finds("overtaken"),
     Check::new("sends-after-scripted", "FAILED;overtaken", 3, |s| {
         tickets::<false>(s);
         let there = s.clone();
         s.thread("clock", move |outside| there.pass_time(outside, Time::from_millis(1)));
-    }).strict(),
+    }),
     Check::new("last-choice", "FAILED;overtaken", 2, |s| match s.choose(0..40) {
         39 => tickets::<false>(s),
         _ => busy(s),
-    }).strict(),
-    Check::new("looks-at-the-clock", "holds in every interleaving", 2, permit::<true>).strict(),
-    Check::new("trusts-the-clock", "holds in the searched part;expired", 2, permit::<false>),
-    Check::new("trusts-the-clock-strict", "FAILED;expired;1 ms before", 2, permit::<false>)
-        .strict(),
-    Check::new("reads-once", "holds in every interleaving", 2, |s| reader(s, once, true)).strict(),
-    Check::new("reads-twice", "holds in the searched part;has changed", 2, |s| {
-        reader(s, twice, true)
     }),
-    Check::new("reads-twice-strict", "FAILED;has changed;before a read", 2, |s| {
-        reader(s, twice, true)
-    }).strict(),
-    Check::new("reads-once-first", "holds in every interleaving", 2, |s| reader(s, once, false))
-        .strict(),
-    Check::new("reads-twice-first", "FAILED;has changed", 2, |s| reader(s, twice, false)).strict(),
-    Check::new("reads-under-locks", "holds in every interleaving", 2, reads_under_locks).strict(),
-    Check::new("holds-std-lock", "holds in every interleaving", 2, holds_std_lock),
-    Check::new("holds-std-lock-strict", "holds in the searched part;blocks on std", 2,
-        holds_std_lock).strict(),
+    Check::new("looks-at-the-clock", "holds in every interleaving", 2, permit::<true>),
+    Check::new("trusts-the-clock", "FAILED;expired;1 ms before", 2, permit::<false>),
+    Check::new("reads-once", "holds in every interleaving", 2, |s| reader(s, once, true)),
+    Check::new("reads-twice", "FAILED;has changed;before a read", 2, |s| reader(s, twice, true)),
+    Check::new("reads-once-first", "holds in every interleaving", 2, |s| reader(s, once, false)),
+    Check::new("reads-twice-first", "FAILED;has changed", 2, |s| reader(s, twice, false)),
+    Check::new("reads-under-locks", "holds in every interleaving", 2, reads_under_locks),
+    Check::new("holds-std-lock", "holds in the searched part;blocks on std", 2, holds_std_lock),
 ];
 
 /// Two threads each take a ticket number under a lock, and send it on a channel. The buggy version

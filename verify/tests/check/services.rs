@@ -6,7 +6,7 @@ use biglock::kv::{Command, KvStore};
 use biglock::lock::WaitState;
 use biglock_verify::user_checks::{Check, Scenario, Setup};
 
-use crate::around_node::sum;
+use crate::around_node::{sum, timely};
 
 /// Each check's property holds its expected output, as in [`crate::around_node::CHECKS`].
 #[rustfmt::skip]
@@ -19,7 +19,7 @@ pub const CHECKS: &[Check] = &[
     Check::new("repeats-its-proposal", "FAILED;has run twice;timed out", 1, retry::<false>),
     Check::new("registers-first", "holds in every listed case", 1, register::<true>),
     Check::new("registers-last", "FAILED;deadlock", 1, register::<false>),
-    Check::new("awaits-the-last", "holds in the searched part;300 ms", 1, batch::<true>),
+    Check::new("awaits-the-last", "holds in the searched part;timely_replies", 1, batch::<true>),
     Check::new("awaits-the-first", "FAILED;a write is missing", 1, batch::<false>),
 ];
 
@@ -113,7 +113,7 @@ fn register<const RIGHT: bool>(scenario: &Scenario) {
 /// both writes.
 fn batch<const RIGHT: bool>(scenario: &Scenario) {
     let store = KvStore::new();
-    let node = scenario.leader(Setup::default(), store.clone());
+    let node = scenario.leader(timely(), store.clone());
     scenario.thread("client", move |_| {
         let [first, last] =
             ["first", "last"].map(|key| node.propose(Command::put(key, "a")).unwrap());

@@ -42,9 +42,9 @@ pub type OperationHook = fn(&'static Location<'static>, Operation);
 /// It returns true if it found work to do.
 pub type StandIn = fn(bool) -> bool;
 
-/// A callback that runs just before a wait times out, with the length of the timeout. To postpone
-/// the timeout, it returns a blocking function, which the waiting thread calls first.
-pub type ExpiryHook = fn(Duration) -> Option<fn()>;
+/// A callback that runs just before a wait times out. To postpone the timeout, it returns a
+/// blocking function, which the waiting thread calls first.
+pub type ExpiryHook = fn() -> Option<fn()>;
 
 /// A point at which an operating system could switch threads, but loom normally does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -346,7 +346,7 @@ impl Sleepers {
         MutexGuard::unlocked(guard, || report(place, Operation::Timer));
         let is_quiet = || broadcasts == self.broadcasts.load(Ordering::Relaxed);
         if is_quiet()
-            && let Some(wait) = EXPIRY_HOOK.get().and_then(|hook| hook(timeout))
+            && let Some(wait) = EXPIRY_HOOK.get().and_then(|hook| hook())
         {
             MutexGuard::unlocked(guard, wait);
         }

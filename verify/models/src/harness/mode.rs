@@ -11,9 +11,9 @@
 use std::cell::Cell;
 
 use biglock::Clock;
-use biglock::lock::sync::model_time;
+use biglock::lock::sync::{self, model_time};
 
-use super::{Run, conflicts};
+use super::{Run, conflicts, overdue};
 
 /// Stack sizes in machine words. Users' checks get 8 MB, like a main thread on Linux. Biglock's own
 /// models get 256 kB, which is enough to report a failed assertion.
@@ -38,6 +38,7 @@ thread_local! {
 /// advances the clocks itself.
 pub fn select_users_check(is_scripted: bool) {
     MODE.set([Mode::Users, Mode::Scripted][usize::from(is_scripted)]);
+    sync::set_expiry_hook(Some(overdue::before_timeout));
 }
 
 pub(crate) fn is_users() -> bool {

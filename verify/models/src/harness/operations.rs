@@ -12,7 +12,7 @@ use biglock_verify_report::diagram::FIRST_MONITOR;
 
 use super::background::NODE;
 use super::repetition::{self, Action};
-use super::{Run, locked, mode, patience, timers, waits};
+use super::{Run, locked, mode, overdue, timers, waits};
 use crate::history::Event;
 use crate::places::{self, Place};
 
@@ -36,7 +36,7 @@ pub(super) fn begin(run: &Arc<Run>) {
     RUN.set(Arc::downgrade(run));
     places::begin_execution();
     timers::begin_execution();
-    patience::begin_execution();
+    overdue::begin_execution();
     mode::begin_execution(run);
     sync::set_spinning(false);
     sync::set_operation_hook(Some(on_operation));

@@ -14,7 +14,7 @@ use std::sync::Mutex;
 
 use biglock::lock::sync::model_time::{self, Lateness};
 
-use super::{Combinations, Found, Goals, locked, mode, patience};
+use super::{Combinations, Found, Goals, locked, mode};
 use crate::lock_order;
 
 /// The maximum number of executions in a search with delayed replies. Delivering these replies
@@ -128,9 +128,6 @@ pub(super) fn search(combinations: Combinations) -> Found {
                 stages.with_each_lateness(bound, true);
             }
             *locked(&COMPLETE_BOUND) = bound;
-        }
-        if let Some(limit) = patience::limit() {
-            stages.limits.insert(limit, stages.executions);
         }
     }
     *locked(&CURRENT) = None;

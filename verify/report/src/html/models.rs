@@ -144,7 +144,7 @@ fn lead(rows: &[ModelRow], models: &[&ModelRow], explored: &[&ModelRow], scope: 
             @if whole && !explored.is_empty() {
                 "The explorations of message orders were exhausted within their stated bounds. "
             }
-            @for sentence in summary::of_threads(models, "model", "") { (sentence) " " }
+            @for sentence in summary::of_threads(models, "model", &scope.caveat, "") { (sentence) " " }
             @if !explored.is_empty() {
                 (holds(explored)) " of " (that_hold(explored.len(), "exploration")) " within the stated bounds: " (many(total(explored), "state")) "."
             }

@@ -27,6 +27,8 @@ pub struct Scope {
     pub bugs: Vec<Bug>,
     /// The file with the expected counts.
     pub golden: String,
+    /// A clause that limits the verdict on a user's program to what the checker can see.
+    pub caveat: String,
 }
 
 pub(super) fn not_run(scope: &Scope) -> Markup {

@@ -69,11 +69,6 @@ pub struct Places {
     /// back to a search that injects neither.
     #[serde(default)]
     pub needs_plain_search: bool,
-    /// True if, in the failed execution, the harness held back a reply until a long timeout
-    /// expired. The parent process then repeats the search with `--patient`, which delivers replies
-    /// before long timeouts expire.
-    #[serde(default)]
-    pub needs_patient_search: bool,
     /// The maximum number of executions for the follow-up ("finer") search of a user's check, which
     /// samples extra context switches. Set once the check's normal searches have finished.
     #[serde(default)]

@@ -79,9 +79,9 @@ fn sentence(rows: &[&ModelRow], what: &str, how: &str, unit: &str, end: &str) ->
 /// Returns the lines of the verdict on loom searches. Groups the rows by how complete their
 /// searches were, and writes one sentence per group. For partial searches, also lists the reasons.
 ///
-/// `what` is the noun for a row, such as "model". `end` is appended to the sentence about the
-/// complete searches.
-pub fn of_threads(rows: &[&ModelRow], what: &str, end: &str) -> Vec<String> {
+/// `what` is the noun for a row, such as "model". `caveat` is a clause that limits the claim of
+/// every sentence. `end` is appended to the sentence about the complete searches.
+pub fn of_threads(rows: &[&ModelRow], what: &str, caveat: &str, end: &str) -> Vec<String> {
     let mut groups: BTreeMap<Extent, Vec<&ModelRow>> = BTreeMap::new();
     for row in rows {
         groups.entry(Extent::of(row)).or_default().push(row);
@@ -93,7 +93,8 @@ pub fn of_threads(rows: &[&ModelRow], what: &str, end: &str) -> Vec<String> {
             Extent::CaseList if !rows.iter().any(|row| row.has_limits()) => (&single[..], ""),
             _ => (what, ""),
         };
-        lines.extend(sentence(&rows, noun, extent.phrase(), "execution", end));
+        let how = format!("{}{caveat}", extent.phrase());
+        lines.extend(sentence(&rows, noun, &how, "execution", end));
         match extent {
             Extent::OnePhase => lines.push(OUTSIDE_THE_PHASE.into()),
             Extent::Bounded => lines.push(WITHIN_THE_BOUND.into()),
@@ -128,7 +129,7 @@ pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
         let is_counted = |row: &&ModelRow| row.level == level && row.found.is_none();
         rows.iter().filter(is_counted).collect()
     };
-    let mut lines = of_threads(&of("threads"), "model", ", no bound");
+    let mut lines = of_threads(&of("threads"), "model", "", ", no bound");
     let how = Extent::Bounded.phrase();
     lines.extend(sentence(&of("messages"), "exploration", how, "state", ""));
     let [course, checker, samples] = ["course", "checker", "simulation"].map(of);
@@ -142,7 +143,7 @@ pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
         ]));
         return lines;
     }
-    lines.extend(of_threads(&course, "good program", ""));
+    lines.extend(of_threads(&course, "good program", "", ""));
     lines.extend(sentence(
         &checker,
         "check",

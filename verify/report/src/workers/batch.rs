@@ -27,9 +27,9 @@ pub struct Planned {
     pub cost: u64,
     /// For a deliberately broken check, text that its failure message must contain.
     finds: Option<&'static str>,
-    /// Whether a failure in the follow-up ("finer") search, which samples extra context switches,
-    /// fails the check. Users set this with `Check::strict`.
-    pub is_strict: bool,
+    /// Whether the user has turned off the follow-up ("finer") search, which samples extra context
+    /// switches.
+    pub skips_finer_search: bool,
 }
 
 impl Planned {
@@ -40,7 +40,7 @@ impl Planned {
             run,
             cost: 0,
             finds,
-            is_strict: false,
+            skips_finer_search: false,
         }
     }
 

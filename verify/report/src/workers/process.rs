@@ -218,11 +218,7 @@ impl Run {
         stop: &dyn Fn() -> bool,
         limit: Duration,
     ) -> std::io::Result<Option<(Ended, Places)>> {
-        let mut ended = self.watch_search(&progress, stop, limit)?;
-        if matches!(&ended, Some((_, places)) if places.needs_patient_search) {
-            let patient = self.clone().with(&["--patient"]);
-            ended = patient.watch_search(&progress, stop, limit)?;
-        }
+        let ended = self.watch_search(&progress, stop, limit)?;
         match (ended, self.plain()) {
             (Some((_, places)), Some(plain)) if places.needs_plain_search => {
                 plain.watch_search(&progress, stop, limit)

@@ -1,14 +1,16 @@
-//! Warns about operations in a user's source that loom does not search completely. For atomics and
-//! a few other operations, loom skips some interleavings but still reports a complete search. Loom
-//! has no hook to detect these operations at run time, so this module scans the source for their
-//! names.
+//! Finds the operations in a user's source that a check does not search completely. Loom has no
+//! hook to detect them at run time, so this module scans the source for their names.
 //!
-//! Biglock's lock offers none of these operations, so only packages that use loom directly are
-//! affected. Such packages often re-export loom's types, so a file can use them without mentioning
-//! loom. If any file uses loom, the scan therefore reports matching names in all files. Only names
-//! qualified with `std` or `core` are exempt.
+//! - **Unseen types.** Loom never switches threads at a lock or an atomic of std. The scan goes by
+//!   the type's name, which must appear somewhere however the type is imported. A name is exempt
+//!   only if its path, or an earlier import in the same file, begins with `loom` or `biglock`.
+//! - **Missed orders.** For its own atomics and a few other operations, loom skips some
+//!   interleavings but still reports a complete search. Biglock's lock offers none of them, so only
+//!   packages that use loom directly are affected. Such packages often re-export loom's types, so
+//!   if any file uses loom, the scan reports matching names in all files. Only names qualified with
+//!   `std` or `core` are exempt.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
@@ -21,14 +23,37 @@ const TRY_LOCK: &str = "uses `try_lock` or a similar call, and loom misses some 
 const YIELD: &str = "yields or spins, and loom skips the orders in which that thread continues at \
     once: use `wait_until`";
 
-/// Scans the Rust files under `directories`. Returns one warning for each kind of operation that
-/// loom does not search completely, with the location of its first use.
-pub fn find(directories: &[&str]) -> Vec<String> {
+/// What the checks of a package cannot search completely.
+pub struct BlindSpots {
+    /// If the package uses a lock or an atomic that loom cannot see, the clause that limits each
+    /// sentence of the verdict. It names the first use.
+    pub unseen: Option<String>,
+    /// One warning for each kind of operation of which loom misses some orders, with the location
+    /// of its first use.
+    pub missed_orders: Vec<String>,
+}
+
+/// Scans the Rust files under `directories`, in this order.
+pub fn find(directories: &[&str]) -> BlindSpots {
     let mut scan = Scan::default();
     for directory in directories {
         scan.directory(Path::new(directory));
     }
-    scan.limits()
+    let clause = |place| format!(", for Biglock's locks only ({place})");
+    BlindSpots {
+        missed_orders: scan.limits(),
+        unseen: scan.unseen.map(clause),
+    }
+}
+
+fn is_lock_or_atomic(name: &str) -> bool {
+    match name.strip_prefix("Atomic") {
+        Some("Bool" | "Ptr" | "Isize" | "Usize") => true,
+        Some(rest) => rest
+            .strip_prefix(['I', 'U'])
+            .is_some_and(|bits| bits.parse::<u8>().is_ok()),
+        None => matches!(name, "Mutex" | "RwLock" | "Condvar" | "Barrier"),
+    }
 }
 
 fn reason(name: &str) -> Option<&'static str> {
@@ -47,6 +72,10 @@ struct Scan {
     uses_loom: bool,
     /// Maps each warning to the first `file:line` that triggered it.
     places: BTreeMap<&'static str, String>,
+    /// The locks and atomics that the current file has taken from loom or Biglock.
+    seen_types: BTreeSet<String>,
+    /// The first use of any other lock or atomic.
+    unseen: Option<String>,
 }
 
 impl Scan {
@@ -60,6 +89,7 @@ impl Scan {
                 self.directory(&path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let code = fs::read_to_string(&path).unwrap_or_default();
+                self.seen_types.clear();
                 self.tokens(&path, code.parse().unwrap_or_default(), None);
             }
         }
@@ -85,11 +115,19 @@ impl Scan {
                     if !continues_path {
                         root = outer_root.unwrap_or(&name).into();
                     }
+                    let place = || format!("{}:{}", file.display(), word.span().start().line);
                     if let Some(reason) = reason(&name)
                         && !matches!(&root[..], "std" | "core")
                     {
-                        let place = format!("{}:{}", file.display(), word.span().start().line);
-                        self.places.entry(reason).or_insert(place);
+                        self.places.entry(reason).or_insert_with(place);
+                    }
+                    if is_lock_or_atomic(&name) {
+                        if matches!(&root[..], "loom" | "biglock") {
+                            self.seen_types.insert(name);
+                        } else if root != name || !self.seen_types.contains(&name) {
+                            let first = || format!("{} uses `{name}`", place());
+                            self.unseen.get_or_insert_with(first);
+                        }
                     }
                 }
                 TokenTree::Group(group) => {
@@ -113,6 +151,28 @@ impl Scan {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lock_or_an_atomic_of_std_is_found_however_it_is_imported() {
+        for (code, expected) in [
+            ("use std::sync::{Arc, Mutex};", Some("Mutex")),
+            ("use std::sync; struct A(sync::RwLock<u8>);", Some("RwLock")),
+            ("use std::sync::*; Condvar::new()", Some("Condvar")),
+            ("use core::sync::atomic::AtomicU8 as A;", Some("AtomicU8")),
+            ("use loom::sync::Mutex; std::sync::Mutex", Some("Mutex")),
+            ("use loom::sync::{Arc, Mutex}; Mutex::new(0)", None),
+            ("use biglock::lock::sync::Mutex; Mutex::new(0)", None),
+            (
+                "use std::sync::Arc; AtomicUpdate(\"Mutex\") // RwLock",
+                None,
+            ),
+        ] {
+            let mut scan = Scan::default();
+            scan.tokens(Path::new("a.rs"), code.parse().unwrap(), None);
+            let expected = expected.map(|name| format!("a.rs:1 uses `{name}`"));
+            assert_eq!(scan.unseen, expected, "{code}");
+        }
+    }
 
     #[test]
     fn only_operations_that_may_be_those_of_loom_are_found() {
