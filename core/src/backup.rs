@@ -19,7 +19,7 @@
 //! backup::save(node.backup()?, folder.join("monday"))?;
 //!
 //! // After the loss of the cluster:
-//! let mut storage = DiskStorage::open(folder.join("node-7"), 7)?;
+//! let mut storage = DiskStorage::create(folder.join("node-7"), 7)?;
 //! backup::restore(File::open(folder.join("monday"))?, &mut storage, 7)?;
 //! let (store, transport) = (KvStore::new(), LocalNetwork::new().transport(7));
 //! let node = Node::start(Config::new(7, [7]), storage, transport, store.clone())?;
@@ -41,4 +41,4 @@ pub use file::save;
 pub use format::{Backup, BackupInfo, verify};
 pub use new_cluster::{RestoreOptions, first_term, restore, restore_with};
 #[doc(hidden)]
-pub use survivor::{cluster_of, only_member};
+pub use survivor::{only_member, registry_of};

@@ -13,7 +13,7 @@ use biglock::{
 };
 
 fn open(folder: &Path) -> DiskStorage {
-    DiskStorage::open(folder, 1).unwrap()
+    biglock_doubles::open_or_create(folder, 1).unwrap()
 }
 
 fn load(storage: &mut DiskStorage) -> Stored {

@@ -3,7 +3,9 @@
 //!
 //! `cargo run -p biglock-udp --example single_job` starts three processes and kills two of them.
 //!
-//! To run the processes yourself, start each with its ID, data directory and all three addresses:
+//! To run the processes yourself, create each one's data directory once: `single_job init 1 data/1`
+//!
+//! Then start each with its ID, data directory and all three addresses:
 //! `single_job 1 data/1 127.0.0.1:4001 127.0.0.1:4002 127.0.0.1:4003`
 
 use std::collections::BTreeMap;
@@ -22,6 +24,9 @@ type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
 /// The cluster number, which separates clusters that share a network.
 const CLUSTER: u64 = 1;
+
+const USAGE: &str = "usage: single_job [init ID FOLDER | ID FOLDER ADDRESS ADDRESS ADDRESS], with \
+                     ID 1 to 3";
 
 /// The time between two steps of the job.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -74,6 +79,13 @@ fn bind(id: u64, address: &str) -> Result<UdpTransport> {
     Ok(UdpTransport::bind(config)?)
 }
 
+/// Creates a node's data directory. This is a step of its own, so that a node whose volume is
+/// missing fails to start instead of starting empty.
+fn create(id: u64, folder: &Path) -> Result {
+    DiskStorage::create(folder, id)?;
+    Ok(())
+}
+
 fn run_node(id: u64, folder: &str, transport: UdpTransport, addresses: &[&str]) -> Result {
     let mut peers = BTreeMap::new();
     for (peer, address) in (1..).zip(addresses) {
@@ -100,6 +112,7 @@ fn main() -> Result {
             fs::remove_dir_all(&folder)?;
             result
         }
+        ["init", id, folder] => create(id.parse()?, Path::new(folder)),
         ["--child", id, folder] => run_child(id.parse()?, folder),
         [id @ ("1" | "2" | "3"), folder, first, second, third] => {
             let (id, addresses) = (id.parse()?, [first, second, third]);
@@ -110,7 +123,7 @@ fn main() -> Result {
                 &addresses,
             )
         }
-        _ => Err("usage: single_job [ID FOLDER ADDRESS ADDRESS ADDRESS], with ID 1 to 3".into()),
+        _ => Err(USAGE.into()),
     }
 }
 
@@ -158,6 +171,7 @@ impl Demo {
         let (sender, lines) = mpsc::channel();
         let (mut processes, mut addresses) = (BTreeMap::new(), Vec::new());
         for id in 1..=3 {
+            create(id, &folder.join(id.to_string()))?;
             let mut command = Command::new(env::current_exe()?);
             command.args(["--child", &id.to_string()]);
             command.arg(folder.join(id.to_string()));

@@ -14,8 +14,8 @@ use biglock::kv::{Command, KvStore};
 use biglock::raft::{Body, ChangeRefused, Members, Position};
 use biglock::typed::{self, Typed};
 use biglock::{
-    Applied, Bytes, Change, ChangeError, Clock, Config, DiskStorage, LocalNetwork, MemoryStorage,
-    Message, Node, NodeId, Outside, StateMachine, Storage, Term, Time, Transport,
+    Applied, Bytes, Change, ChangeError, Clock, Config, LocalNetwork, MemoryStorage, Message, Node,
+    NodeId, Outside, StateMachine, Storage, Term, Time, Transport,
 };
 use biglock_udp::internals::{Datagrams, Received, System};
 use biglock_udp::{
@@ -161,7 +161,8 @@ fn another_id_or_cluster_number_is_named() {
     warnings.expect(&["node ID 0 is reserved"], || drop(node));
 
     let folder = TempDir::new().unwrap();
-    let storage: Box<dyn Storage> = Box::new(DiskStorage::open(folder.path(), 2).unwrap());
+    let storage: Box<dyn Storage> =
+        Box::new(biglock_doubles::open_or_create(folder.path(), 2).unwrap());
     let node = alone(1, storage, LocalNetwork::new().transport(3), ());
     warnings.expect(&["opened for node 2", "made for node 3"], || drop(node));
 }
@@ -356,7 +357,7 @@ fn a_state_that_applies_the_log_twice_is_named() {
     fn check<M: StateMachine + Clone + Default + 'static>(command: Bytes) {
         let (warnings, folder) = (Warnings::begin(), TempDir::new().unwrap());
         let run = |machine: &M| {
-            let storage = DiskStorage::open(folder.path(), 1).unwrap();
+            let storage = biglock_doubles::open_or_create(folder.path(), 1).unwrap();
             let node = alone(1, storage, bind(1, 1), machine.clone());
             node.propose(command.clone()).unwrap().wait().unwrap();
             node
@@ -380,7 +381,8 @@ fn a_state_that_applies_the_log_twice_is_named() {
 #[test]
 fn a_founder_is_refused_as_a_learner_until_it_joins_without_a_warning() {
     let (warnings, folder) = (Warnings::begin(), TempDir::new().unwrap());
-    let storage = |name, id: u64| DiskStorage::open(folder.path().join(name), id).unwrap();
+    let storage =
+        |name, id: u64| biglock_doubles::open_or_create(folder.path().join(name), id).unwrap();
     let transports = [bind(1, 1), bind(2, 1), bind(2, 1)];
     let [leader_at, founder_at, joiner_at] = transports.each_ref().map(UdpTransport::local_addr);
     let [leader, founder, joiner] = transports;

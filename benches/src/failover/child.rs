@@ -9,8 +9,8 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use biglock::kv::KvStore;
-use biglock::{DiskStorage, HardState, Leadership, Node, NodeId, Storage};
-use biglock_doubles::HookedStorage;
+use biglock::{HardState, Leadership, Node, NodeId, Storage};
+use biglock_doubles::{HookedStorage, open_or_create};
 use biglock_udp::{UdpConfig, UdpTransport};
 use serde::{Deserialize, Serialize};
 
@@ -74,7 +74,7 @@ fn start(description: Description) -> Node {
     let transport = UdpTransport::bind(udp).expect("a socket");
     let storage = match scenario.store {
         Store::Durable => {
-            Box::new(DiskStorage::open(description.folder, config.id).expect("a folder"))
+            Box::new(open_or_create(description.folder, config.id.0).expect("a folder"))
         }
         other => store(other, &description.folder, 0),
     };

@@ -28,7 +28,7 @@ pub(super) trait Cluster {
     /// Stops a node's process, and starts a new process on the same data directory.
     fn restart(&mut self, node: usize) -> Result<(), String>;
 
-    /// Performs a membership change: adds `node` back to the cluster if `is_member` is true, and
-    /// removes it otherwise.
+    /// Performs a membership change: makes `node` a voter again if `is_member` is true, and
+    /// removes it from the voters otherwise.
     fn set_member(&mut self, node: usize, is_member: bool) -> Result<(), String>;
 }

@@ -161,12 +161,13 @@ impl Cluster for Nodes {
     }
 
     fn set_member(&mut self, node: usize, is_member: bool) -> Result<(), String> {
-        let (id, address) = (id(node), self.routes[node].public.to_string());
-        if !is_member {
-            return self.change(&Change::Remove(id));
-        }
-        self.change(&Change::AddLearner { id, address })?;
-        self.change(&Change::Promote(id))
+        // A removed ID cannot return for the next failover. A demoted leader steps down in the same
+        // way, and can be promoted again.
+        self.change(&if is_member {
+            Change::Promote(id(node))
+        } else {
+            Change::Demote(id(node))
+        })
     }
 }
 
@@ -184,5 +185,6 @@ fn program_command(program: &Path, description: &Description) -> Command {
         .args(["--events", "--exit-with-stdin"])
         .arg(format!("--cluster={}", description.cluster))
         .args(description.scenario.flags());
+    biglock_launcher::init_new_directory(&command).expect("a data directory");
     command
 }

@@ -20,7 +20,7 @@ pub enum Failure {
     Silent,
     /// It shuts down (SIGTERM)
     Terminated,
-    /// It is removed from the cluster
+    /// It is removed from the voters
     Removed,
 }
 

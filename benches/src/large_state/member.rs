@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
 use biglock::{
-    Applied, Change, Config, DiskStorage, FrozenState, Node, NodeId, Proposal, RestoreError,
-    StateMachine, Status,
+    Applied, Change, Config, FrozenState, Node, NodeId, Proposal, RestoreError, StateMachine,
+    Status,
 };
+use biglock_doubles::open_or_create;
 use biglock_udp::{UdpConfig, UdpTransport};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -122,7 +123,7 @@ impl Member {
             Config::new(self.id.0, 1..=NODES as u64)
         };
         config.snapshot_after_bytes = self.log_limit;
-        let storage = DiskStorage::open(node_folder(&self.folder, self.node), self.id);
+        let storage = open_or_create(node_folder(&self.folder, self.node), self.id.0);
         let storage = storage.expect("a storage");
         let transport = transport.with_peers(peers.into_iter().collect());
         let state = Reporting {

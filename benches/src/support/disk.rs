@@ -91,7 +91,7 @@ impl Disk {
         let folder = TempDir::new_in(scratch)?;
         let file = RawFile::create(&folder.path().join("raw"))?;
         let mut store =
-            DiskStorage::open(folder.path().join("store"), NodeId(1)).expect("a new storage");
+            DiskStorage::create(folder.path().join("store"), NodeId(1)).expect("a new storage");
         let outside = Outside::claim("bench");
         store.load(&outside).expect("an empty storage");
         Ok(Disk {

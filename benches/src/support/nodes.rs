@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use biglock::lock::Observer;
 use biglock::node::NodeState;
-use biglock::{Config, DiskStorage, LocalNetwork, MemoryStorage, Node, NodeId, Storage, Transport};
-use biglock_doubles::HookedStorage;
+use biglock::{Config, LocalNetwork, MemoryStorage, Node, NodeId, Storage, Transport};
+use biglock_doubles::{HookedStorage, open_or_create};
 use biglock_udp::{Keys, UdpConfig, UdpTransport};
 use serde::{Deserialize, Serialize};
 
@@ -132,8 +132,7 @@ pub fn store(store: Store, folder: &Path, node: usize) -> Box<dyn Storage> {
     match store {
         Store::Memory => Box::new(MemoryStorage::new()),
         Store::Durable => {
-            let id = NodeId(node as u64 + 1);
-            let storage = DiskStorage::open(node_folder(folder, node), id);
+            let storage = open_or_create(node_folder(folder, node), node as u64 + 1);
             // Hide the ID that identifies this storage. Otherwise the first leader would register
             // the storage ID of every node, and the messages for that would disturb the measured
             // election.

@@ -5,12 +5,12 @@
 pub(super) mod commit_latency;
 pub(super) mod disk;
 pub(super) mod events;
+mod held_campaigns;
 pub(super) mod held_commits;
 pub(super) mod leader;
 pub(super) mod log;
 pub(super) mod lost_logs;
 pub(super) mod measures;
-mod member_lists;
 pub(super) mod metrics;
 mod stalled_followers;
 pub(super) mod status;

@@ -5,8 +5,10 @@ use biglock_raft::{Batch, Stored};
 
 use super::{Storage, StorageError};
 
-/// In-memory storage, for tests, benchmarks and models. **A node that restarts with an empty
-/// storage may vote twice in a term**, so it must not rejoin with the same ID.
+/// In-memory storage, for tests, benchmarks and models. It is
+/// [volatile](Storage::is_volatile): a majority of the initial members bootstraps a cluster, and a
+/// node that restarts empty catches up under the next leader. **Such a node may vote twice in a
+/// term, and lose acknowledged writes.**
 ///
 /// A clone is a separate copy, and gets none of the later writes. So a test that restarts a node
 /// needs a [`DiskStorage`](crate::DiskStorage) in a temporary directory.
@@ -33,6 +35,10 @@ impl Storage for MemoryStorage {
     }
 
     fn is_instant(&self) -> bool {
+        true
+    }
+
+    fn is_volatile(&self) -> bool {
         true
     }
 }

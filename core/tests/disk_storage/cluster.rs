@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
-use biglock::{Config, DiskStorage, LocalNetwork, Node};
+use biglock::{Config, LocalNetwork, Node};
 use biglock_doubles::watchdog::start_node;
 
 use crate::folder;
@@ -21,7 +21,7 @@ fn start(network: &LocalNetwork, folder: &Path, id: u64) -> Member {
     let mut config = Config::new(id, 1..=3);
     // Several snapshots, and little of the log in memory.
     config.snapshot_after_bytes = 30_000;
-    let storage = DiskStorage::open(folder.join(id.to_string()), id).unwrap();
+    let storage = biglock_doubles::open_or_create(folder.join(id.to_string()), id).unwrap();
     let state = KvStore::new();
     let node = start_node(config, storage, network.transport(id), state.clone()).unwrap();
     Member { node, state }
@@ -51,6 +51,10 @@ fn a_node_that_returns_gets_what_it_missed() {
     let (network, folder) = (LocalNetwork::new(), folder());
     let start = |id: u64| start(&network, folder.path(), id);
     let mut members: Vec<Member> = (1..=3).map(start).collect();
+    // The first election needs all members.
+    while members[0].node.read_barrier().is_err() {
+        members[0].node.wait_for_leader(TIMEOUT).unwrap();
+    }
     let mut written = Vec::new();
     // Sometimes the others still have the entries, and sometimes only a snapshot.
     for (round, many) in [5, 40, 150, 5, 300, 20].into_iter().enumerate() {

@@ -12,9 +12,8 @@ use std::sync::{Arc, Mutex};
 use biglock::contract::{Violation, check_large_indexes, check_storage};
 use biglock::raft::{Identity, PartialSnapshot, StorageId};
 use biglock::{
-    Batch, DiskStorage, Entries, Entry, LogReader, MemoryStorage, Outside, Payload, Position,
-    SnapshotData, SnapshotHead, SnapshotStore, Storage, StorageError, Stored, Time,
-    WithSnapshotFiles, codec,
+    Batch, Entries, Entry, LogReader, MemoryStorage, Outside, Payload, Position, SnapshotData,
+    SnapshotHead, SnapshotStore, Storage, StorageError, Stored, Time, WithSnapshotFiles, codec,
 };
 use biglock_doubles::{HookedStorage, SharedStorage};
 
@@ -27,8 +26,9 @@ fn the_storages_of_the_library_pass() {
         [SharedStorage::default(), SharedStorage::default()],
     );
     check_storage(|| Ok(memory[0].clone())).unwrap();
-    check_storage(|| DiskStorage::open(folder.path().join("disk"), 1)).unwrap();
-    check_large_indexes(|| DiskStorage::open(folder.path().join("large"), 1)).unwrap();
+    check_storage(|| biglock_doubles::open_or_create(folder.path().join("disk"), 1)).unwrap();
+    check_large_indexes(|| biglock_doubles::open_or_create(folder.path().join("large"), 1))
+        .unwrap();
     let files = folder.path().join("files");
     check_storage(|| WithSnapshotFiles::open(memory[1].clone(), &files)).unwrap();
 }

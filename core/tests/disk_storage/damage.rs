@@ -203,6 +203,11 @@ fn an_unfinished_log_is_created_again() {
 #[test]
 fn a_path_that_cannot_be_a_folder_is_refused() {
     let folder = folder();
+    let refusal = |path: &Path, id: u64| {
+        biglock::DiskStorage::create(path, id)
+            .unwrap_err()
+            .to_string()
+    };
     let file = folder.path().join("file");
     fs::write(&file, "").unwrap();
     let is_file = format!("{} exists and is not a directory (", file.display());

@@ -67,7 +67,7 @@ fn a_stored_registry_proves_that_the_log_was_lost() {
         for name in [crate::FILE, WRITES] {
             fs::remove_file(folder.path().join(name)).unwrap();
         }
-        DiskStorage::open_existing(folder.path(), 1).unwrap_err();
+        DiskStorage::open(folder.path(), 1).unwrap_err();
         if is_registered {
             let why = refusal(folder.path(), 1);
             assert!(why.contains(FILE) && why.contains("only copy"), "{why}");
@@ -119,7 +119,7 @@ fn a_damaged_or_foreign_identity_is_refused() {
 
 /// A node with its state, in the folder with its number. Node 1 leads, also on a busy machine.
 fn start(network: &LocalNetwork, folder: &Path, id: u64) -> (Node, KvStore) {
-    let storage = DiskStorage::open(folder.join(id.to_string()), id).unwrap();
+    let storage = biglock_doubles::open_or_create(folder.join(id.to_string()), id).unwrap();
     let state = KvStore::new();
     let transport = network.transport(id);
     let mut config = Config::new(id, 1..=3);

@@ -97,8 +97,12 @@ fn it_keeps_the_covered_entries_that_a_follower_needs() {
             }
         }
     }
-    let files = || std::fs::read_dir(folder.path()).unwrap().count();
-    let before = files();
+    let oldest_segment = || {
+        let files = std::fs::read_dir(folder.path()).unwrap();
+        let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+        names.filter(|name| name.starts_with("log-")).min()
+    };
+    let before = oldest_segment();
     write(
         &mut storage,
         &now(1).with_snapshot(snapshot(1, 400, "state")),
@@ -107,7 +111,7 @@ fn it_keeps_the_covered_entries_that_a_follower_needs() {
     vote(&mut storage, state(2, None));
     // Waits until the old files are deleted.
     drop(storage);
-    assert!(files() < before, "the old segments are deleted");
+    assert!(oldest_segment() > before, "the old segments are deleted");
 }
 
 /// A node may keep its reader and its snapshot store after its storage was dropped.

@@ -5,6 +5,7 @@ mod cleanup_job;
 mod cluster;
 mod contents;
 mod contract;
+mod creation;
 mod damage;
 mod deletion;
 mod dense_indexes;

@@ -183,7 +183,7 @@ fn copies_and_links_are_harmless_until_a_copy_replaces_the_log() {
     for entry in fs::read_dir(&data).unwrap().map(Result::unwrap) {
         let copy = backup.path().join(entry.file_name());
         fs::copy(entry.path(), &copy).unwrap();
-        fs::hard_link(entry.path(), copy.with_extension("link")).unwrap();
+        fs::hard_link(entry.path(), format!("{}.link", copy.display())).unwrap();
     }
     assert!(!warns());
     fs::rename(backup.path().join(FILE), data.path().join(FILE)).unwrap();
@@ -201,7 +201,7 @@ fn a_dropped_storage_frees_its_folder_beside_child_processes_and_its_readers() {
     let (folder, is_done) = (folder(), AtomicBool::new(false));
     let mut readers = None;
     let mut reopen = || {
-        let mut disk = biglock::DiskStorage::open(folder.path().join("disk"), 1)?;
+        let mut disk = biglock_doubles::open_or_create(folder.path().join("disk"), 1)?;
         let mut files = WithSnapshotFiles::open(MemoryStorage::new(), folder.path().join("files"))?;
         let stores = [disk.snapshot_store(), files.snapshot_store()];
         drop(readers.replace((stores, disk.log_reader())));

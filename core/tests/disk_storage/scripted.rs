@@ -7,11 +7,11 @@ use biglock::raft::Body;
 use biglock::{
     Clock, Config, DiskStorage, Inbox, Message, Node, NodeId, Outside, StateMachine, Storage,
 };
-use biglock_doubles::HookedTransport;
 use biglock_doubles::cluster::message;
 use biglock_doubles::disk::FakeDisk;
 use biglock_doubles::manual_time::settle;
 use biglock_doubles::watchdog::start_node;
+use biglock_doubles::{HookedStorage, HookedTransport};
 
 /// Opens the storage of node 1, without its background thread.
 pub fn open_fake(disk: &FakeDisk) -> DiskStorage {
@@ -44,6 +44,8 @@ impl Scripted {
                     let _ = sends.send(message.clone());
                 }
             });
+        // The scripted leader has held no election, so the node must accept entries without a vote.
+        let storage = HookedStorage::new(storage).volatile(true);
         let node = start_node(config, storage, transport, state).unwrap();
         settle(&node);
         let inbox = inbox.recv().unwrap();

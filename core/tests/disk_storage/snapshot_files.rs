@@ -75,7 +75,7 @@ fn a_folder_that_does_not_fit_is_refused_and_keeps_its_files() {
     let (folder, registry) = (StorageId(7), None);
     let new = Stored::default().with_identity(Some(Identity { folder, registry }));
     assert!(refusal(&SharedStorage::new(new), &own).contains("the storage is new"));
-    drop(DiskStorage::open(&disk, 1).unwrap());
+    drop(DiskStorage::create(&disk, 1).unwrap());
     assert!(refusal(&log, &disk).contains("the directory of a `DiskStorage`"));
     let open = with_files(&log, &own);
     assert!(refusal(&log, &own).contains("is in use"));

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use biglock::raft::{SessionReply, SessionRequest};
-use biglock::{
-    Applied, Bookmark, BoxError, Bytes, DiskStorage, LocalNetwork, Node, RestoreError, StateMachine,
-};
+use biglock::{Applied, Bookmark, BoxError, Bytes, LocalNetwork, Node, RestoreError, StateMachine};
 use biglock_doubles::watchdog::start_node;
 use tempfile::TempDir;
 
@@ -39,7 +37,7 @@ impl StateMachine for Padded {
 }
 
 fn start(folder: &TempDir, database: &Database, reply_length: usize) -> Node {
-    let storage = DiskStorage::open(folder.path(), 1).unwrap();
+    let storage = biglock_doubles::open_or_create(folder.path(), 1).unwrap();
     let machine = Padded(database.reopen(), reply_length);
     let transport = LocalNetwork::new().transport(1);
     let node = start_node(config(1, 1), storage, transport, machine).unwrap();

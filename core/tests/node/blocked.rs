@@ -106,6 +106,10 @@ impl Storage for RemoteFiles {
         Ok(())
     }
 
+    fn is_volatile(&self) -> bool {
+        true
+    }
+
     fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
         Some(Arc::new(self.clone()))
     }

@@ -77,7 +77,7 @@ fn a_new_node_is_reported_as_new() {
     let other = "a node with other members does not start";
     let why = start(&disk, Config::new(1, [1, 2, 3])).expect_err(other);
     assert!(
-        why.contains("remove its storage: it contains no vote"),
+        why.contains("create it again: it contains no vote"),
         "{why}"
     );
     vote(&disk);
@@ -113,7 +113,12 @@ fn a_node_restarts_only_with_its_founding_members() {
             why.contains("first started with the members 1, 2, 3, and"),
             "{why}"
         );
-        for words in [expected, "must be equal", "adds no member", "first compare"] {
+        for words in [
+            expected,
+            "must be equal",
+            "adds no member",
+            "Keep this storage",
+        ] {
             assert!(why.contains(words), "{why}");
         }
         assert!(
@@ -138,10 +143,10 @@ fn the_current_members_are_accepted() {
     assert_eq!(founders, Some(Members::voting([1, 2, 3].map(NodeId))));
 }
 
-/// The node cannot tell an outdated configuration from initial lists that differ. In the first
-/// case, stopping the other nodes would cost a healthy cluster its majority.
+/// The configuration may just be outdated, and stopping the other nodes would then cost a healthy
+/// cluster its majority.
 #[test]
-fn a_refusal_names_the_accepted_lists_and_leaves_the_rest_to_the_manual() {
+fn a_refusal_names_the_accepted_lists() {
     for has_grown in [false, true] {
         let disk = SharedStorage::default();
         start(&disk, Config::new(1, [1, 2])).expect("a new one");
@@ -150,14 +155,8 @@ fn a_refusal_names_the_accepted_lists_and_leaves_the_rest_to_the_manual() {
             log(&disk, [(1, true), (2, true), (3, true)]);
         }
         let why = start(&disk, Config::new(1, [1, 2, 3, 4])).expect_err("it has other members");
-        for words in [
-            "compare the members of all nodes",
-            "two leaders",
-            "\"Member lists that differ\"",
-            "configure the members it first started with",
-        ] {
-            assert!(why.contains(words), "{why}");
-        }
+        let remedy = "configure the members it first started with";
+        assert!(why.contains(remedy), "{why}");
         assert!(!why.contains("stop them"), "{why}");
         assert_eq!(why.contains("those that its log names"), has_grown, "{why}");
         assert_eq!(start(&disk, Config::new(1, [1, 2, 3])).is_ok(), has_grown);

@@ -99,6 +99,8 @@ fn run(raised: &[(&str, Raise)], is_on_disk: bool) {
         let (keeper, kept) = Keeper::new();
         let node = if is_on_disk {
             let storage = data_folder::open(&folder.path().join(id.to_string()), id);
+            // A first election needs every vote, and a node with an endless lease never gives one.
+            let storage = biglock_doubles::HookedStorage::new(storage).volatile(true);
             start_node(settings.config, storage, transport, keeper)
         } else {
             start_node(settings.config, MemoryStorage::new(), transport, keeper)

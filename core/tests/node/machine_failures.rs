@@ -15,7 +15,7 @@ use crate::database::{Database, Step};
 use crate::harness::{only_node, snapshot_of};
 
 fn on_disk(folder: &Path) -> DiskStorage {
-    DiskStorage::open(folder, 1).unwrap()
+    biglock_doubles::open_or_create(folder, 1).unwrap()
 }
 
 fn failure(why: Stopped) -> StateMachineError {

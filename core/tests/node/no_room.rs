@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use biglock::backup::BackupError;
-use biglock::{DiskStorage, LocalNetwork, MemoryStorage, Node, Stopped, StorageError, Undecided};
+use biglock::{LocalNetwork, MemoryStorage, Node, Stopped, StorageError, Undecided};
 use biglock_doubles::watchdog::start_node;
 use biglock_doubles::{HookedStorage, SharedStorage};
 
@@ -35,7 +35,10 @@ fn a_state_machine_without_room_for_a_snapshot_continues() {
     ] {
         let (folder, database) = (tempfile::tempdir().unwrap(), Database::default());
         let node = if has_files {
-            only_node(DiskStorage::open(folder.path(), 1).unwrap(), &database)
+            only_node(
+                biglock_doubles::open_or_create(folder.path(), 1).unwrap(),
+                &database,
+            )
         } else {
             only_node(MemoryStorage::new(), &database)
         };
@@ -126,7 +129,10 @@ fn a_due_snapshot_inside_a_write_is_tried_again_after_growing_pauses() {
 fn a_failed_request_is_over() {
     let (disk, folder) = (SmallDisk::default(), tempfile::tempdir().unwrap());
     let database = Database::default();
-    let with_files = only_node(DiskStorage::open(folder.path(), 1).unwrap(), &database);
+    let with_files = only_node(
+        biglock_doubles::open_or_create(folder.path(), 1).unwrap(),
+        &database,
+    );
     database.file().failing = Some(Step::WriteFrozen);
     database.file().kind = Some(StorageFull);
     for node in [with_files, only_node(disk.storage(), &Database::default())] {

@@ -140,7 +140,8 @@ fn follower_on(disk: &FakeDisk, restores: Gate<Release>) -> (Node, Wire) {
     let (folder, (wire, _)) = (Arc::new(disk.clone()), Wire::new());
     let storage = DiskStorage::open_in(folder, NodeId(1), Sizes::default(), Clock::manual());
     let machine = SlowRestore(restores);
-    let node = start_node(config(1, 3), storage.unwrap(), wire.clone(), machine);
+    let storage = biglock_doubles::HookedStorage::new(storage.unwrap()).volatile(true);
+    let node = start_node(config(1, 3), storage, wire.clone(), machine);
     (node.unwrap(), wire)
 }
 

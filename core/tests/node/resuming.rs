@@ -188,7 +188,8 @@ struct Follower {
 impl Follower {
     fn start(folder: &SharedStorage, database: &Database) -> Result<Follower, StartError> {
         let wire = HookedTransport::unconnected();
-        let threads = Node::assemble(config(1, 3), folder.clone(), wire, database.reopen(), None)?;
+        let storage = biglock_doubles::HookedStorage::new(folder.clone()).volatile(true);
+        let threads = Node::assemble(config(1, 3), storage, wire, database.reopen(), None)?;
         let node = Node::over(threads);
         Ok(Follower { node })
     }

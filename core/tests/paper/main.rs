@@ -8,6 +8,7 @@ mod durability;
 mod economy;
 mod figure_2;
 mod foreign_learner;
+mod founding;
 mod guards;
 mod identity;
 mod interrupted_snapshots;

@@ -47,7 +47,10 @@ fn a_backup_becomes_a_new_cluster_with_the_former_numbers() {
     }
     let restored = restore();
     restored.succeeded();
-    assert!(restored.stdout.contains("`--join`"), "{restored:?}");
+    assert!(
+        restored.stdout.contains("`biglock init --join`"),
+        "{restored:?}"
+    );
     for private in [&file, &path("1")] {
         let mode = fs::metadata(private)
             .expect("it exists")

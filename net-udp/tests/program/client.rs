@@ -190,7 +190,7 @@ fn a_node_is_added_leads_and_another_is_removed() {
     assert!(!removed.stdout.contains("node 1 "), "{removed:?}");
     cluster.expect(&["get", "a"], "1\n");
 
-    // A removed node can only return with an empty data folder.
+    // A removed node cannot return, with its data directory or without.
     let one = cluster.nodes.remove(0);
     one.signal(Signal::KILL);
     one.ended();
@@ -211,9 +211,7 @@ fn a_node_is_added_leads_and_another_is_removed() {
     old.ended();
     fs::remove_dir_all(cluster.folder.path().join("1")).expect("the node has stopped");
     let _new = cluster.node(1, 3, &["--join"]);
-    let back = add(&cluster);
-    back.succeeded();
-    assert!(back.stdout.contains("node 1 "), "{back:?}");
+    add(&cluster).failed_with(&["node 1 was a member before", "has never used"]);
 }
 
 /// One of three nodes is dead. Without one of the other two, the cluster could not commit anything,

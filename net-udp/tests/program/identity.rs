@@ -32,7 +32,7 @@ fn start(cluster: &Cluster, id: usize, more: &[&str]) -> Program {
 }
 
 #[test]
-fn a_node_without_its_folder_is_refused_until_it_is_added_again() {
+fn a_node_without_its_folder_is_refused_and_so_is_its_id() {
     let mut cluster = Cluster::start(3);
     cluster.expect(&["put", "a", "1"], "");
     registered(&cluster, 3);
@@ -56,16 +56,14 @@ fn a_node_without_its_folder_is_refused_until_it_is_added_again() {
         ended.exited_with(5, &["node 3 has no leader", "another data folder", remedy]);
     }
 
-    // The advice asks for a new ID, but a reused one is not refused.
     cluster.run(&["members", "remove", "3"]).succeeded();
     drop(empty);
     fs::remove_dir_all(&folder).unwrap();
     let _again = start(&cluster, 3, &["--join"]);
-    let added = cluster.run(&["members", "add", &format!("3={third}")]);
-    added.succeeded();
-    assert!(added.stdout.lines().last().unwrap().contains("voter"));
-    let ended = run(&["get", "a", &servers, "--timeout-ms=30000"]);
-    assert_eq!(ended.stdout, "1\n");
+    for force in [&[][..], &["--force"]] {
+        let added = cluster.run(&[&["members", "add", &format!("3={third}")], force].concat());
+        added.failed_with(&["node 3 was a member before"]);
+    }
 }
 
 #[test]
@@ -124,9 +122,6 @@ fn an_address_in_the_lists_of_two_clusters_is_noticed_in_both() {
     one.expect(&["put", "a", "one"], "");
     registered(&one, 3);
 
-    // The second cluster gets no identity, so its client would follow node 3 to the first one.
-    drop(one.nodes.pop());
-
     // The second cluster names node 3 of the first one.
     let mut other = Cluster::reserve(3);
     other.addresses[2].clone_from(&one.addresses[2]);
@@ -134,15 +129,9 @@ fn an_address_in_the_lists_of_two_clusters_is_noticed_in_both() {
         let node = start(&other, id, &[]);
         other.nodes.push(node);
     }
-    other.expect(&["put", "a", "other"], "");
-    let third = start(&one, 3, &PATIENT);
-    one.nodes.push(third);
-    // Only the leader goes on to send to node 3.
-    until(|| {
-        let status = |id: usize| run(&["status", &other.addresses[id]]).stdout;
-        let expected = "node 3 belongs to another cluster";
-        status(0).contains(expected) || status(1).contains(expected)
-    });
+    for address in &other.addresses[..2] {
+        wait_for_status(address, &["node 3 knows this node by another"]);
+    }
     one.nodes[2].error_line(&["has another data folder"]);
     one.expect(&["get", "a"], "one\n");
     let servers = format!("--servers=3={}", one.addresses[2]);

@@ -28,6 +28,17 @@ fn a_node_and_its_clients_work_with_the_largest_values() {
         let cluster = Cluster::reserve(3);
         let (number, timeout) = (flag(("cluster", MAX)), flag(("timeout-ms", MAX)));
         let _others = [1, 3].map(|id| cluster.node(id, 3, &[PATIENT[0], PATIENT[1], &number]));
+        // The first election needs the vote of node 2, which an endless lease would withhold.
+        let founder = cluster.node(2, 3, &[PATIENT[0], PATIENT[1], &number]);
+        run(&[
+            "members",
+            "--servers",
+            &cluster.servers(3),
+            &number,
+            &timeout,
+        ])
+        .succeeded();
+        drop(founder);
         let datagram = ("max-datagram", MAX_DATAGRAM as u64);
         let others = [
             ("cluster", MAX),

@@ -58,7 +58,7 @@ impl Nodes {
             self.call(&self.peers(3), &["append", "fruit", "s"]);
         }
         stop(one);
-        let _two = self.start(2, 3, &["--require-data"]);
+        let _two = self.start(2, 3, &[]);
         self.call(&self.peers(3), &["append", "fruit", "!"]);
         let expected = format!("apple{}!\n", "s".repeat(moves));
         assert_eq!(self.call(self.address(2), &["get", "fruit"]), expected);

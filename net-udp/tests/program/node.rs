@@ -64,8 +64,8 @@ fn a_node_reports_every_change_and_loads_its_vote_again() {
         let ended = node.ended();
         ended.succeeded();
         assert!(ended.stdout.contains("\"event\":\"stopped\""), "{ended:?}");
-        // Logging is off by default. The first run warns of the empty folder.
-        assert_eq!(ended.stderr.lines().count(), 2 - run, "{ended:?}");
+        // Logging is off by default.
+        assert_eq!(ended.stderr, "", "{ended:?}");
     }
 }
 
@@ -77,6 +77,7 @@ fn durable(data: &Path) -> Program {
 fn on(data: &Path) -> Command {
     let mut command = biglock(&ALONE);
     command.args(["--events", "--data"]).arg(data);
+    biglock_launcher::init_new_directory(&command).expect("a data directory");
     command
 }
 
@@ -85,13 +86,12 @@ fn on(data: &Path) -> Command {
 fn a_data_folder_keeps_the_initial_members() {
     let folder = tempfile::tempdir().expect("a folder");
     let others = Silent::nodes(&[2, 3]);
-    let node = Program::start(
+    let node = Program::start_node(
         biglock(&["node", "--id=1", "--listen=127.0.0.1:0", "--events"])
-            .args(["--peers", &others.peers])
+            .args(["--peers", &others.peers, "--peers=1=127.0.0.1:1"])
             .arg("--data")
             .arg(folder.path()),
     );
-    node.line(&["started"]);
     node.signal(Signal::TERM);
     node.ended().succeeded();
     durable(folder.path()).ended().failed_with(&[
@@ -114,8 +114,11 @@ fn a_new_node_is_no_cluster_of_one_at_the_address_of_another() {
         &format!("--peers 1={}", cluster.addresses[0]),
     ];
     let start = ["node", "--id=1", &listen, &other];
-    for storage in [&["--memory"][..], &["--data", data], &["--data", data]] {
-        let refused = run(&[&start[..], storage].concat());
+    for command in [
+        &["node", "--memory"][..],
+        &["init", "--single-node", "--data", data],
+    ] {
+        let refused = run(&[command, &start[1..]].concat());
         refused.failed_with(&words);
         // Scripts look for these words to learn that such a cluster runs.
         assert!(!refused.stderr.contains("a cluster of one"), "{refused:?}");
@@ -174,23 +177,6 @@ fn a_node_prints_when_it_is_ready_and_its_members() {
     let (who, page) = output(&["--id=4", "--join", peers]);
     assert_eq!(who, "node 4, which waits to be added,");
     assert!(page.contains(" 4, which waits to be added\n"), "{page}");
-}
-
-/// If the path of an existing node's data folder was mistyped, the warning lets the user stop the
-/// node.
-#[test]
-fn a_node_warns_if_its_data_folder_was_empty() {
-    let folder = tempfile::tempdir().expect("a folder");
-    for is_new in [true, false] {
-        let mut command = biglock(&ALONE);
-        let node = Program::start(command.arg("--data").arg(folder.path()));
-        node.error_line(&["Ctrl-C stops it"]);
-        node.signal(Signal::INT);
-        let ended = node.ended();
-        ended.succeeded();
-        let warns = ended.stderr.contains("the data directory was empty");
-        assert_eq!(warns, is_new, "{ended:?}");
-    }
 }
 
 #[test]

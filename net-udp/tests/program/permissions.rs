@@ -48,7 +48,7 @@ fn stopped_node() -> Cluster {
 fn a_node_that_cannot_create_files_warns_at_its_start_and_names_the_remedy_at_its_exit() {
     let mut cluster = stopped_node();
     let _restricted = Restricted::to(0o500, cluster.data(1));
-    cluster.nodes.push(cluster.node(1, 1, &["--require-data"]));
+    cluster.nodes.push(cluster.node(1, 1, &[]));
     let (path, remedy) = (cluster.data(1).display().to_string(), "`chown`");
     cluster.nodes[0].error_line(&["can't create files in", &path, remedy]);
     cluster.expect(&["get", "a"], "1\n");

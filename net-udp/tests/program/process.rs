@@ -42,8 +42,10 @@ impl Program {
         }
     }
 
-    /// Starts a node that has the flag `--events`, and waits until it listens.
+    /// Starts a node that has the flag `--events`, and waits until it listens. Creates the data
+    /// directory first if it is new.
     pub fn start_node(command: &mut Command) -> Program {
+        biglock_launcher::init_new_directory(command).expect("a data directory");
         let node = Program::start(command);
         node.line(&["started"]);
         node

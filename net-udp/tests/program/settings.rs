@@ -158,7 +158,8 @@ fn one_entry_of_the_file_may_list_several_nodes() {
 fn a_data_folder_that_cannot_be_one_is_refused() {
     let (_folder, path) = file("");
     let alone = [
-        "node",
+        "init",
+        "--single-node",
         "--id=1",
         "--listen=127.0.0.1:0",
         "--peers=1=127.0.0.1:1",

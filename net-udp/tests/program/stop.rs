@@ -19,7 +19,7 @@ const NODE: [&str; 5] = [
 fn two_signals_within_a_moment_are_one_orderly_stop() {
     let folder = tempfile::tempdir().expect("a folder");
     for second in [Signal::TERM, Signal::INT, Signal::HUP, Signal::TERM] {
-        let node = Program::start(biglock(&NODE).arg("--data").arg(folder.path()));
+        let node = Program::start_node(biglock(&NODE).arg("--data").arg(folder.path()));
         node.line(&["leadership", "\"leader\":1"]);
         node.signal(Signal::TERM);
         node.signal(second);
@@ -38,6 +38,8 @@ fn a_later_signal_ends_a_node_that_cannot_stop() {
     // The main thread waits for a reader of the trace.
     let mut command = biglock(&NODE);
     command.arg("--data").arg(&data).arg("--trace").arg(&trace);
+    biglock_launcher::init_new_directory(&command).expect("a data directory");
+    std::fs::remove_file(data.join("lock")).expect("a lock file");
     let mut node = Program::start(&mut command);
     until(|| data.join("lock").exists());
     until(|| {

@@ -22,7 +22,7 @@ impl Traced {
 
     fn start(&self, id: usize) -> Program {
         let trace = self.trace(id);
-        Program::start(self.command(id).arg("--trace").arg(trace))
+        Program::start_node(self.command(id).arg("--trace").arg(trace))
     }
 
     fn command(&self, id: usize) -> Command {
@@ -93,16 +93,16 @@ fn the_trace_of_a_real_cluster_conforms_to_the_specification() {
     assert!(assumed.iter().any(|&count| count > 0), "{assumed:?}");
 }
 
-/// At first, node 1 runs without a trace, and node 3 does not run. So node 1 was the leader or
-/// voted for it. If it voted, its loaded state shows that, and nothing has to be assumed.
+/// At first, node 1 runs without a trace. It was the first leader or voted for it. If it voted, its
+/// loaded state shows that, and nothing has to be assumed.
 #[test]
 fn a_node_that_ran_without_a_trace_is_named_and_no_check_fails() {
     let cluster = Traced::new();
     let untraced = Program::start(&mut cluster.command(1));
-    let second = cluster.start(2);
+    let (second, third) = (cluster.start(2), cluster.start(3));
     cluster.put("apple");
     stop([untraced]);
-    let nodes = [cluster.start(1), second, cluster.start(3)];
+    let nodes = [cluster.start(1), second, third];
     cluster.put("pear");
     stop(nodes);
     let summary = check_files(&cluster.traces()).unwrap_or_else(|why| panic!("{why}"));

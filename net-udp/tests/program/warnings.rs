@@ -35,7 +35,7 @@ fn a_node_warns_with_events_and_with_a_filter_for_other_targets() {
         let start = |id: usize| {
             let mut command = cluster.command(id, &cluster.servers(2));
             command.envs(filter.map(|filter| ("RUST_LOG", filter)));
-            Program::start(command.arg(&keys))
+            Program::start_node(command.arg(&keys))
         };
         let nodes = [1, 2].map(start);
         let mut lines = nodes[1].error_lines_until(&["chmod 600"]);
@@ -47,10 +47,11 @@ fn a_node_warns_with_events_and_with_a_filter_for_other_targets() {
         let removed = Program::start(biglock(&remove).args([&servers, &keys]));
         removed.ended().succeeded();
         lines.extend(nodes[1].error_lines_until(&["was removed from the cluster: stop it"]));
-        for words in ["key 1 has quotes", "the data directory was empty"] {
-            let count = lines.iter().filter(|line| line.contains(words)).count();
-            assert_eq!(count, 1, "{filter:?}: {words:?} in {lines:?}");
-        }
+        let count = lines
+            .iter()
+            .filter(|it| it.contains("key 1 has quotes"))
+            .count();
+        assert_eq!(count, 1, "{filter:?}: {lines:?}");
         let [_first, second] = nodes;
         second.signal(Signal::TERM);
         let events = second.ended().stdout;

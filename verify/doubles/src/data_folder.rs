@@ -12,9 +12,9 @@ use biglock::{
 /// The file that holds the sequence numbers of the last started and last acknowledged log writes.
 pub const WRITES: &str = "biglock.writes";
 
-/// Opens `folder` as the data directory of node `id`.
+/// Opens `folder` as the data directory of node `id`, and creates it at the first call.
 pub fn open(folder: &Path, id: u64) -> DiskStorage {
-    DiskStorage::open(folder, id).unwrap()
+    crate::open_or_create(folder, id).unwrap()
 }
 
 /// Expects opening `folder` as node `id` to fail, and returns the error message.

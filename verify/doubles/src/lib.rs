@@ -2,6 +2,7 @@
 
 mod altered;
 pub mod disk;
+mod first_start;
 mod storage;
 pub mod sweep;
 mod transport;
@@ -26,5 +27,6 @@ pub mod udp;
 pub mod watchdog;
 
 pub use altered::altered;
+pub use first_start::open_or_create;
 pub use storage::{HookedStorage, SharedStorage};
 pub use transport::HookedTransport;

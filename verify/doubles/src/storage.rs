@@ -49,6 +49,7 @@ pub struct HookedStorage {
     load: Box<LoadHook>,
     write: Box<WriteHook>,
     is_instant: bool,
+    is_volatile: bool,
     has_identity: bool,
     /// Whether `snapshot_store`, `log_reader` and `release_locks` are forwarded to `inner`.
     has_files: bool,
@@ -59,6 +60,7 @@ impl HookedStorage {
     pub fn new(inner: impl Storage + 'static) -> HookedStorage {
         HookedStorage {
             is_instant: inner.is_instant(),
+            is_volatile: inner.is_volatile(),
             inner: Box::new(inner),
             load: Box::new(|inner, outside| inner.load(outside)),
             write: Box::new(|inner, outside, batch| inner.write(outside, batch)),
@@ -72,6 +74,7 @@ impl HookedStorage {
     pub fn basic(inner: impl Storage + 'static) -> HookedStorage {
         HookedStorage {
             is_instant: false,
+            is_volatile: false,
             has_identity: false,
             has_files: false,
             ..HookedStorage::new(inner)
@@ -102,6 +105,12 @@ impl HookedStorage {
         self
     }
 
+    /// Sets the result of [`Storage::is_volatile`].
+    pub fn volatile(mut self, is_volatile: bool) -> HookedStorage {
+        self.is_volatile = is_volatile;
+        self
+    }
+
     /// Hides the identity of the inner storage.
     pub fn without_identity(mut self) -> HookedStorage {
         self.has_identity = false;
@@ -127,6 +136,10 @@ impl Storage for HookedStorage {
 
     fn is_instant(&self) -> bool {
         self.is_instant
+    }
+
+    fn is_volatile(&self) -> bool {
+        self.is_volatile
     }
 
     fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {

@@ -1,8 +1,10 @@
 //! Checks the properties of a step that depend on the messages received or sent. Properties that
 //! depend only on the node's state are in [`Checkpoint`](biglock::raft::Checkpoint).
 
-use biglock::raft::{AppendResult, Body, Entry, HeartbeatRound, Raft, StepContext, VoteResult};
-use biglock::{Message, Time};
+use biglock::raft::{
+    AppendResult, Body, Entry, HeartbeatRound, Raft, StepContext, StorageId, VoteResult,
+};
+use biglock::{Message, NodeId, Time};
 use biglock_spec::invariants::{
     check_election_timer, check_foreign_message, check_registry, check_voters,
 };
@@ -219,9 +221,15 @@ pub(super) fn uses_latest_registry(machine: &Machine, setup: &Setup) -> Result<(
         return Ok(());
     };
     check_voters(raft.members(), registry)?;
+    let expected = |id: NodeId| {
+        let own = setup.folder((id.0 - FIRST_NODE) as usize);
+        let is_member = raft.members().contains(id);
+        Some(if is_member { own } else { StorageId::REMOVED })
+    };
     let mut folders = registry.folders.iter();
     require(
-        folders.all(|(id, folder)| *folder == Some(setup.folder((id.0 - FIRST_NODE) as usize))),
-        "a member that has lost nothing is registered with its own data folder",
+        folders.all(|(id, folder)| *folder == expected(*id)),
+        "a member that has lost nothing is registered with its own data folder, and any other \
+         registered node as removed",
     )
 }

@@ -2,6 +2,7 @@
 
 mod arguments;
 mod children;
+mod init;
 mod lines;
 mod namespace;
 mod ports;
@@ -12,6 +13,7 @@ mod tests;
 
 pub use arguments::{address_list, node_arguments};
 pub use children::{end_children, output};
+pub use init::init_new_directory;
 pub use lines::Lines;
 pub use namespace::Namespace;
 pub use ports::Ports;

@@ -95,6 +95,7 @@ pub struct NodeSpec {
     check_quorum: bool,
     checks_leader: bool,
     ordered: bool,
+    guarded: bool,
     wire: Wire,
     disk: Stored,
     files: Option<SnapshotFiles>,
@@ -116,6 +117,7 @@ impl NodeSpec {
             check_quorum: false,
             checks_leader: false,
             ordered: false,
+            guarded: false,
             wire: Wire::Nowhere,
             disk: Stored::default(),
             files: None,
@@ -162,6 +164,12 @@ impl NodeSpec {
     /// Enables ordered succession: when the leader fails, followers campaign in node ID order.
     pub fn ordered(mut self) -> NodeSpec {
         self.ordered = true;
+        self
+    }
+
+    /// Enables the rules for empty storages, so that a first election needs every member.
+    pub(crate) fn guarded(mut self) -> NodeSpec {
+        self.guarded = true;
         self
     }
 
@@ -285,6 +293,9 @@ impl World {
         };
         let snapshot_length = spec.disk.snapshot_length.unwrap_or_default();
         let mut raft = Raft::new(at, settings, spec.disk.clone());
+        if spec.guarded {
+            raft.guard_empty_storage();
+        }
         if spec.ordered {
             raft.order_succession();
         }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 
 use biglock::kv::KvStore;
-use biglock::node::{Events, Job, Leadership, NodeState, Reply, WaiterKind};
+use biglock::node::{Job, Leadership, NodeState, Reply, WaiterKind};
 use biglock::raft::{
     ClusterId, Log, Members, Mismatch, Payload, RegistryAt, Settings, Snapshot, SnapshotHead,
     WriteId,
@@ -46,8 +46,8 @@ pub(super) struct Checks {
     /// Whether the test has introduced a data directory or messages from another cluster. If so,
     /// warnings about identity mismatches are expected.
     pub(super) has_foreign_nodes: bool,
-    /// Whether the test has given the machines different lists of initial members.
-    pub(super) has_unequal_lists: bool,
+    /// Whether the nodes follow the rules for empty storages, and so never reuse a registered ID.
+    pub(super) refuses_used_ids: bool,
     /// Whether all faults have ended, so that every call must succeed.
     pub(super) is_calm: bool,
     /// Whether to run the [lookahead checks](super::lookahead), which try hypothetical events on
@@ -105,6 +105,7 @@ impl Checks {
             configurations,
             sessions: self.sessions.as_ref().map(|_| SessionModel::default()),
             looks_ahead: self.looks_ahead,
+            refuses_used_ids: self.refuses_used_ids,
             ..Checks::default()
         }
     }
@@ -120,6 +121,7 @@ impl Checks {
         let mut checks = restored.unwrap_or_default();
         checks.session_offset = session_offset(checks.configurations.recover(log));
         checks.looks_ahead = self.looks_ahead;
+        checks.refuses_used_ids = self.refuses_used_ids;
         // Disable the session model. It always starts empty, but the recovered snapshot may contain
         // open sessions.
         checks.sessions = None;
@@ -145,6 +147,9 @@ impl Checks {
             }
             seen.commit = raft.commit();
             for (index, entry) in self.invariants.committed.entries(known + 1..=u64::MAX) {
+                if self.refuses_used_ids {
+                    self.configurations.check_unused_ids(index, entry);
+                }
                 self.configurations.commit(index, entry);
             }
         }
@@ -316,16 +321,6 @@ impl Checks {
             assert!(
                 self.has_foreign_nodes || ((lags || returns) && !self.is_calm),
                 "{id} warns without a reason that {other} {why}"
-            );
-        }
-    }
-
-    /// Checks that no node of a correctly configured cluster warns about the initial members.
-    pub(super) fn check_member_list_warning(&self, id: NodeId, events: &Events) {
-        if let Some(warning) = events.member_list_warning() {
-            assert!(
-                self.has_unequal_lists,
-                "{id} warns without a reason that {warning}"
             );
         }
     }

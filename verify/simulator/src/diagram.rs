@@ -280,6 +280,9 @@ fn refusal(why: Refusal) -> &'static str {
         Refusal::VotedForAnother => "has voted",
         Refusal::LogBehind => "log behind",
         Refusal::LeaderAlive => "has a leader",
+        Refusal::Joining => "is joining",
+        Refusal::OtherMembers => "other members",
+        _ => "other reason",
     }
 }
 

@@ -152,6 +152,13 @@ impl Disk {
         }
     }
 
+    /// Like [`backup`](Disk::backup), but the storage reports that it is a copy.
+    pub(super) fn file_copy(&self) -> Disk {
+        let copy = self.backup();
+        copy.contents().stored.is_copy = true;
+        copy
+    }
+
     /// Returns an error if writes are currently set to fail, and records that failure.
     pub(super) fn works(&self) -> Result<(), StorageError> {
         let mut contents = self.contents();

@@ -104,6 +104,13 @@ goals! {
         LongDivergence,
         SnapshotCoversOverwrittenEntries,
     }
+    WRONG_STARTS {
+        CopyCaughtUp,
+        DifferingLists,
+        EmptyJoinerWithUsedId,
+        OldCopy,
+        WipedFounder,
+    }
 }
 
 /// A set of reached goals, with one bit for each `Reached` variant.

@@ -521,9 +521,6 @@ impl Machine {
             context.at(answered, Event::ProcessChecked(self.id, self.boot, check));
         }
         context.checks.warns(&self.settings, &work.mismatches);
-        context
-            .checks
-            .check_member_list_warning(self.id, &work.events);
         let node = self.node.as_mut().expect("a node that runs");
         if let Some(members) = work.members.filter(|new| new.0 > node.members.0) {
             node.members = members;

@@ -70,12 +70,27 @@ impl Configurations {
             "entry {index} changes the number of the cluster"
         );
         if let Some(members) = as_of(&self.members, index) {
-            self.forced.retain(|id| !new.folders.contains_key(id));
+            self.forced.retain(|id| !new.lists(*id));
             let mut allowed = new.clone();
             (allowed.folders).extend(self.forced.iter().map(|&id| (id, None)));
             enforce(check_voters(members, &allowed));
         }
         self.registries.insert(index, new);
+    }
+
+    /// Checks that the next committed entry adds no ID that an earlier registry has listed.
+    pub(super) fn check_unused_ids(&self, index: u64, entry: &Entry) {
+        let (Payload::Members(new), Some(old)) = (&entry.payload, as_of(&self.members, index))
+        else {
+            return;
+        };
+        for id in new.ids().filter(|&id| !old.contains(id)) {
+            let mut earlier = self.registries.range(..index);
+            assert!(
+                !earlier.any(|(_, registry)| registry.lists(id)),
+                "entry {index} adds {id}, the ID of a former member"
+            );
+        }
     }
 
     /// The latest committed membership.
@@ -85,9 +100,7 @@ impl Configurations {
 
     /// Whether node `id` is missing from any registry that was ever committed.
     pub(super) fn ever_lacked(&self, id: NodeId) -> bool {
-        self.registries
-            .values()
-            .any(|registry| !registry.folders.contains_key(&id))
+        self.registries.values().any(|registry| !registry.lists(id))
     }
 
     /// Checks that a node uses the membership that is in effect at its commit index, unless it has

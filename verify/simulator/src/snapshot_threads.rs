@@ -105,6 +105,9 @@ impl Machine {
         if let Some(limits) = self.features.long_messages {
             raft.allow_long_messages(limits);
         }
+        if self.features.guards_empty_storage {
+            raft.guard_empty_storage();
+        }
         if self.features.ordered_succession {
             raft.order_succession();
         }

@@ -24,7 +24,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use biglock::raft::{Body, Members, Raft, Registry};
+use biglock::raft::{Body, Members, Raft, Registry, StorageId};
 use biglock::{
     Bytes, Entry, HardState, Message, NodeId, Payload, Position, SessionRequest, Stored, Term, Time,
 };
@@ -276,7 +276,14 @@ pub fn registry_after(before: Option<&Registry>, entry: &Entry) -> Option<Regist
         Payload::Registry(registry) => Some((**registry).clone()),
         Payload::Members(members) => {
             let mut registry = before?.clone();
-            registry.folders.retain(|id, _| members.contains(*id));
+            let removed = Some(StorageId::REMOVED);
+            for (id, folder) in before?.folders.clone() {
+                if !members.contains(id) {
+                    registry.folders.insert(id, removed);
+                } else if folder == removed {
+                    registry.folders.remove(&id);
+                }
+            }
             Some(registry)
         }
         _ => None,
@@ -308,10 +315,7 @@ pub fn check_registry(raft: &Raft, index: u64, known: Option<&Registry>) -> Resu
 /// # Errors
 /// If the registry lacks a voter.
 pub fn check_voters(members: &Members, registry: &Registry) -> Result<(), String> {
-    match members
-        .voters()
-        .find(|id| !registry.folders.contains_key(id))
-    {
+    match members.voters().find(|&id| !registry.lists(id)) {
         Some(id) => Err(format!("{id} votes, and its folder is not registered")),
         None => Ok(()),
     }

@@ -30,6 +30,14 @@ impl Cluster {
         {
             return Ok(());
         }
+        // A node with an empty log may answer a pre-vote in the candidate's term without adopting
+        // it. The answer promises nothing, and the candidate already has that term.
+        if matches!(message.body.inner(), Body::PreVoteReply { .. })
+            && node.log.last().index == 0
+            && self.terms.contains(&term)
+        {
+            return Ok(());
+        }
         if stored < term {
             return refuse(format!(
                 "sends {message}, and its disk holds {stored}: a term must be durable before it is sent (figure 2)"

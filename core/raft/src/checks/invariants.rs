@@ -4,7 +4,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::{HardState, ProgressState, Raft, Role};
+use crate::{Body, HardState, Message, ProgressState, Raft, Role};
 
 /// Values saved at the start of a critical section, so that its changes can be checked at the end:
 /// for example, that the term did not decrease.
@@ -83,10 +83,13 @@ impl Raft {
             self.durable_write() <= self.latest_write(),
             "the latest durable change is not after the latest change"
         );
+        // A node with an empty log answers a pre-vote in the candidate's term, without adopting it.
+        let has_known_term = |message: &Message| {
+            message.term <= self.term() || matches!(message.body, Body::PreVoteReply { .. })
+        };
         let mut queued = self.durability.outbox.iter();
         require!(
-            queued
-                .all(|out| out.relies_on <= self.latest_write() && out.message.term <= self.term()),
+            queued.all(|out| out.relies_on <= self.latest_write() && has_known_term(&out.message)),
             "no queued message relies on a later change or has a later term"
         );
         Ok(())

@@ -48,8 +48,7 @@ pub(super) fn open(shared: &Shared, node: NodeId) -> Result<Identity, StorageErr
     }
     let random = folder.random().map_err(unwritable(&path))?;
     let identity = Identity {
-        // Avoid zero, which is reserved for `StorageId::LOST`.
-        folder: StorageId(random.max(1)),
+        folder: StorageId(random.clamp(StorageId::LOST.0 + 1, StorageId::REMOVED.0 - 1)),
         registry: None,
     };
     write(shared, node, &identity).map_err(unwritable(&path))?;

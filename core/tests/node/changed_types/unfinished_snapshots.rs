@@ -21,7 +21,8 @@ fn follower<C: Command<Reply = ()> + 'static>(data: &Data) -> Node {
         HookedTransport::unconnected(),
         Typed::new(Count::<C>(0, PhantomData)),
     );
-    Node::over(Node::assemble(config, data.storage(), wire, state, None).unwrap())
+    let storage = biglock_doubles::HookedStorage::new(data.storage()).volatile(true);
+    Node::over(Node::assemble(config, storage, wire, state, None).unwrap())
 }
 
 fn inspect<T>(node: &Node, at: impl FnOnce(&NodeState) -> T) -> T {

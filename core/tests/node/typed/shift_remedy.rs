@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::path::Path;
 
 use biglock::typed::{Command, State, Typed, TypedNode};
-use biglock::{Applied, DiskStorage, LocalNetwork, codec};
+use biglock::{Applied, LocalNetwork, codec};
 use biglock_doubles::watchdog;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -64,7 +64,7 @@ impl<T: Status> State for Receipts<T> {
 
 fn start_with<S: State + 'static>(data: &Path, state: S) -> TypedNode<S> {
     watchdog::set_limit(watchdog::LIMIT);
-    let storage = DiskStorage::open(data, 1).unwrap();
+    let storage = biglock_doubles::open_or_create(data, 1).unwrap();
     let transport = LocalNetwork::new().transport(1);
     let shop = TypedNode::start(config(1, 1), storage, transport, Typed::new(state)).unwrap();
     tick(shop.node(), 300);

@@ -148,8 +148,8 @@ fn list_unused(folder: &Path) -> anyhow::Result<Vec<OsString>> {
 /// Returns instructions for starting a new cluster from the completed data directory.
 pub fn next_steps(id: NodeId, folder: &Path) -> String {
     format!(
-        "Start {id} with `--data {}`, `--require-data` and only itself in `--peers`. Then start \
-         each other node with `--join` and a new data directory, and add it as a member.",
+        "Start {id} with `--data {}` and only itself in `--peers`. Then create each other node \
+         with `biglock init --join` and a new data directory, start it, and add it as a member.",
         shell::path(folder)
     )
 }

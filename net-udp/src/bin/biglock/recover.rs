@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
-use biglock::backup::{cluster_of, only_member};
+use biglock::backup::{only_member, registry_of};
 use biglock::disk_parts::{self, Salvaged};
 use biglock::node::recovered_notes;
 use biglock::raft::ClusterId;
@@ -25,8 +25,8 @@ use folder_copy::Source;
 ///
 /// This disaster recovery copies the data to a new directory, verifies the copy, and makes the node
 /// its only member. The old directory is not modified. Keep it until the new cluster serves your
-/// data. Start the node with the new directory and --require-data, then add new nodes with --join,
-/// new data directories and IDs that the old cluster never used.
+/// data. Start the node with the new directory, then add new nodes with --join, new data
+/// directories and IDs that the old cluster never used.
 ///
 /// All log entries are kept, because any of them may have been acknowledged to a client. Writes
 /// that only the lost nodes had will be missing. Stop all nodes, and recover each surviving data
@@ -223,7 +223,7 @@ fn make_single(
         "{id} is the only member already: start it with this data directory"
     );
     let old_identity = disk_parts::read_identity(&args.data, id);
-    let cluster = cluster_of(old_identity, &stored, store.as_deref());
+    let registry = registry_of(old_identity, &stored, store.as_deref());
     let snapshot = stored.snapshot.as_ref().map_or(0, |held| held.last.index);
     // If this command is killed, an identity next to a log that ends with a node's record would
     // tell `DiskStorage::open` that a node has run here. So first repeat the initial members, which
@@ -244,10 +244,10 @@ fn make_single(
             &recovered_notes(&notes, original, copy, last.index),
         )?;
     }
-    let batch = only_member(&stored, id, copy, args.terms.above());
+    let batch = only_member(&stored, registry.as_ref(), (id, copy), args.terms.above());
     storage.write(&outside, batch)?;
     Ok(Found {
-        cluster,
+        cluster: registry.map(|registry| registry.cluster),
         members,
         last,
         snapshot,
@@ -288,9 +288,9 @@ mod tests {
         let (folder, id) = (tempfile::tempdir().unwrap(), NodeId(1));
         {
             let outside = Outside::claim("test");
-            let mut storage = DiskStorage::open(&folder, id).unwrap();
+            let mut storage = DiskStorage::create(&folder, id).unwrap();
             let own = storage.identity(&outside).unwrap().unwrap().folder;
-            let batch = only_member(&Stored::default(), id, own, Term(0));
+            let batch = only_member(&Stored::default(), None, (id, own), Term(0));
             storage.write(&outside, batch).unwrap();
         }
         let data = format!("--data={}", folder.path().display());

@@ -16,9 +16,9 @@ use crate::{errors, value_parsers};
 
 /// Create a new single-node cluster from a file written by `biglock backup`.
 ///
-/// This writes the data directory of the first node. Start that node with --require-data, then
-/// start the others with --join and new data directories, and add them. Keep the old directories,
-/// which may have writes that the backup lacks. The cluster gets a new identity, so its nodes and
+/// This writes the data directory of the first node. Start that node, then create and start the
+/// others with --join and new data directories, and add them. Keep the old directories, which may
+/// have writes that the backup lacks. The cluster gets a new identity, so its nodes and
 /// the old cluster's nodes refuse each other, and existing client sessions end. A truncated or
 /// damaged backup is rejected, and leaves no files behind.
 #[derive(Debug, clap::Args)]

@@ -52,10 +52,11 @@ fn check_new_cluster(mut cluster: Cluster, mut former: Vec<KvClient>) {
     assert!(status["status"]["term"].as_u64() > Some(5000), "{status}");
 
     // The sessions continue on a node that joins.
-    let _joined = cluster.node(2, 1, &["--join"]);
-    let two = format!("2={}", cluster.addresses[1]);
-    cluster.run(&["members", "add", &two]).succeeded();
-    cluster.run(&["transfer", "2"]).succeeded();
+    let id = cluster.addresses.len();
+    let _joined = cluster.node(id, 1, &["--join"]);
+    let node = format!("{id}={}", cluster.addresses[id - 1]);
+    cluster.run(&["members", "add", &node]).succeeded();
+    cluster.run(&["transfer", &id.to_string()]).succeeded();
     for client in &mut fresh {
         client.put("later", "x").expect("a write");
     }

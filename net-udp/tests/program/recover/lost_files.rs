@@ -5,41 +5,8 @@ use std::path::{Path, PathBuf};
 
 use biglock_launcher::Signal;
 
-use crate::cluster::{Cluster, PATIENT, Silent};
-use crate::process::{Program, run, status, until};
-
-#[test]
-fn require_data_refuses_an_empty_start_and_creates_nothing() {
-    let (cluster, others) = (Cluster::reserve(1), Silent::nodes(&[2]));
-    let (data, file) = (cluster.data(1), cluster.folder.path().join("node.toml"));
-    fs::write(&file, "require-data = true").expect("a file");
-    let config = format!("--config={}", file.display());
-    let path = data.display().to_string();
-    let joiner = || {
-        let mut command = cluster.command(1, &others.peers);
-        command.arg("--join");
-        command
-    };
-    let refuses = || {
-        for flag in ["--require-data", &config] {
-            let ended = Program::start(joiner().arg(flag)).ended();
-            ended.failed_with(&[&path, "has no log", "mounted"]);
-        }
-    };
-    refuses();
-    assert!(!data.exists());
-    fs::create_dir_all(data.join("lost+found")).expect("a folder");
-    refuses();
-    assert_eq!(fs::read_dir(&data).expect("a folder").count(), 1);
-
-    // A joining node has data after its first start, even if it was never added.
-    Program::start_node(&mut joiner()).error_line(&["was empty", &path, "--require-data"]);
-    Program::start_node(joiner().arg("--require-data"));
-
-    let in_memory = |flag| run(&["node", "--id=1", "--listen=127.0.0.1:0", "--memory", flag]);
-    in_memory("--require-data").misused(&["--require-data", "--memory"]);
-    in_memory(&config).failed_with(&["`require-data` and `memory` exclude each other"]);
-}
+use crate::cluster::{Cluster, PATIENT};
+use crate::process::{run, status, until};
 
 fn newest_file(data: &Path, prefix: &str) -> PathBuf {
     let entries = fs::read_dir(data).expect("a folder");
@@ -83,7 +50,7 @@ fn the_status_shows_a_loss_until_one_write_has_repaired_it() {
     cluster.nodes[0].error_line(&["complete again"]);
     await_status(&["--metrics", &address], &gauge(0));
     assert!(!last_line_of_stop(&mut cluster).contains("lost"));
-    cluster.nodes.push(cluster.node(1, 1, &["--require-data"]));
+    cluster.nodes.push(cluster.node(1, 1, &[]));
     cluster.expect(&["list"], "a\nb\n");
 }
 
@@ -116,7 +83,7 @@ fn a_warning_that_forbids_a_restart_says_how_to_raise_the_limit_without_one() {
     cluster.run(&["snapshot"]).succeeded();
     cluster.nodes[0].error_line(&["complete again"]);
     cluster.nodes.clear();
-    cluster.nodes.push(cluster.node(1, 1, &["--require-data"]));
+    cluster.nodes.push(cluster.node(1, 1, &[]));
     cluster.expect(&["list"], "a\nb\n");
 }
 
@@ -152,7 +119,7 @@ fn assert_a_snapshot_saves_the_data(prefix: &str, harm: fn(&Path)) {
         node.error_line(&["a restart loses no data"]);
     }
     cluster.nodes.clear();
-    let flags = [&PATIENT[..], &["--require-data"]].concat();
+    let flags = PATIENT;
     cluster.nodes = (1..=3).map(|id| cluster.node(id, 3, &flags)).collect();
     cluster.expect(&["list"], "a\nb\nc\nd\n");
 }

@@ -39,7 +39,11 @@ fn main() -> Result<(), BoxError> {
 
 /// Starts a single-node cluster in `folder`, with the same directory layout as the `notes` binary.
 fn start(folder: &Path, state: impl StateMachine + 'static) -> Result<Node, BoxError> {
-    let storage = DiskStorage::open(folder.join("log"), 1)?;
+    let log = folder.join("log");
+    if !log.exists() {
+        DiskStorage::create(&log, 1)?;
+    }
+    let storage = DiskStorage::open(log, 1)?;
     let transport = LocalNetwork::new().transport(1);
     Ok(Node::start(Config::new(1, [1]), storage, transport, state)?)
 }

@@ -13,7 +13,8 @@ use notes::{Notes, Reader};
 /// The cluster number, which separates clusters that share a network.
 const CLUSTER: u64 = 1;
 
-const USAGE: &str = "usage: notes node NODES ID FOLDER   run a node
+const USAGE: &str = "usage: notes init ID FOLDER         create a node's directory, once
+       notes node NODES ID FOLDER   run a node
        notes join NODES ID FOLDER   run a node that waits to be added
        notes add NODES TEXT         add a note, and print its number
        notes get NODES NUMBER       print a note
@@ -35,6 +36,11 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &[&str]) -> Result<(), BoxError> {
+    if let ["init", id, folder] = arguments {
+        let id: u64 = id.parse().map_err(|_| USAGE)?;
+        DiskStorage::create(Path::new(folder).join("log"), id)?;
+        return Ok(());
+    }
     let [verb, nodes, rest @ ..] = arguments else {
         return Err(USAGE.into());
     };
@@ -71,8 +77,8 @@ fn serve(mut config: Config, addresses: Addresses, folder: &Path) -> Result<(), 
     }
     let id = config.id;
     let own = *addresses.get(&id).ok_or("NODES has no address for ID")?;
-    // Open the storage first. It locks its directory, so a second process fails here, before it can
-    // touch the database.
+    // Open the storage first. It locks its directory and refuses an empty one, so a second process
+    // or a missing volume fails here, before the database is touched.
     let storage = DiskStorage::open(folder.join("log"), id)?;
     let database = folder.join("notes.sqlite");
     let notes = Notes::open(&database)?;

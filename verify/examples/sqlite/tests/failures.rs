@@ -9,6 +9,9 @@ use biglock::{
 use notes::{Notes, Reader};
 
 fn start(log: &Path, notes: Notes) -> Result<Node, StartError> {
+    if !log.exists() {
+        DiskStorage::create(log, 1)?;
+    }
     let (storage, transport) = (DiskStorage::open(log, 1)?, LocalNetwork::new().transport(1));
     let node = Node::start(Config::new(1, [1]), storage, transport, notes)?;
     node.wait_for_leader(Duration::from_secs(60)).unwrap();

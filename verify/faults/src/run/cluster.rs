@@ -207,6 +207,7 @@ impl Cluster {
             .arg(format!("--seed={seed}"))
             .arg("--exit-with-stdin")
             .args(node.joined.is_some().then_some("--join"));
+        biglock_launcher::init_new_directory(&command)?;
         if self.trace {
             let file = self.logs.join(format!("trace-{id}.jsonl"));
             command.arg("--trace").arg(file);

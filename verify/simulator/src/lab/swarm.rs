@@ -33,6 +33,9 @@
 //! - The failure detector wrongly reports the leader as dead, and the leader's objection does not
 //!   reach the candidate or carries no cluster identity.
 //!
+//! Two runs in three follow the rules for empty storages. The others run as nodes on a volatile
+//! storage do, so that they can reuse the IDs of removed members, as logs of earlier releases did.
+//!
 //! In these tests, two snapshots of the same state differ in their bytes and their length.
 
 mod disks;
@@ -55,6 +58,7 @@ mod reuse;
 mod schedules;
 mod setup;
 mod survivor;
+mod wrong_starts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -103,6 +107,8 @@ enum Focus {
     RealDisks,
     /// Makes logs diverge repeatedly, with few other faults; see [`divergence`].
     DivergedLogs,
+    /// Starts nodes with a wrong list, an empty storage or an old copy; see [`mod@wrong_starts`].
+    WrongStarts,
 }
 
 impl Focus {
@@ -150,6 +156,12 @@ pub fn diverged_logs(seed: u64) {
     run(seed, Focus::DivergedLogs);
 }
 
+/// An operator starts nodes with differing member lists, empty storages, used IDs or old copies,
+/// while the members that have the latest entries are down.
+pub fn wrong_starts(seed: u64) {
+    run(seed, Focus::WrongStarts);
+}
+
 /// The nodes also receive a second cluster's messages, as if that cluster had misconfigured
 /// addresses.
 pub fn two_clusters(seed: u64) {
@@ -194,6 +206,7 @@ pub fn goals_are_reached(seed: u64) {
         (goals::GROWTH, ("swarm::growth", Growth)),
         (goals::REAL_DISKS, ("swarm::real_disks", RealDisks)),
         (goals::DIVERGED_LOGS, ("swarm::diverged_logs", DivergedLogs)),
+        (goals::WRONG_STARTS, ("swarm::wrong_starts", WrongStarts)),
     ] {
         // Allow three times as many seeds, because some of these goals are reached by only one run
         // in twelve.
@@ -252,6 +265,7 @@ fn run(seed: u64, focus: Focus) -> Goals {
     let reached = match focus {
         Focus::RealDisks => with_locks(real_disks::run, seed),
         Focus::DivergedLogs => divergence::run(seed),
+        Focus::WrongStarts => wrong_starts::run(seed),
         _ => run_all_phases(seed, focus),
     };
     let mut recent = recent_goals();
@@ -319,9 +333,12 @@ impl Swarm {
         // and those faults must not count as covered, because no checks follow them.
         let occurrences = self.sim.context.occurrences.take();
         self.check_service(leader);
-        // Do not count these two tests towards pair coverage. They never restore a backup, so
+        // Do not count these tests towards pair coverage. They never restore a backup, so
         // running only them would always report missing pairs.
-        if !matches!(self.focus, Focus::Growth | Focus::DivergedLogs) {
+        if !matches!(
+            self.focus,
+            Focus::Growth | Focus::DivergedLogs | Focus::WrongStarts
+        ) {
             Coverage::record(occurrences.unwrap_or_default().pairs);
         }
         self.sim.context.reached

@@ -143,7 +143,7 @@ impl SalvagedCopy {
         } = self;
         stored.identity = disk.storage().identity(&outside())?;
         let folder = stored.identity.as_ref().expect("it has an identity").folder;
-        let batch = only_member(&stored, id, folder, Term(0));
+        let batch = only_member(&stored, None, (id, folder), Term(0));
         disk.held = original.held.clone();
         disk.record(stored);
         disk.write(&batch)?;

@@ -36,10 +36,9 @@ pub struct Member {
 pub enum Change {
     /// Adds a node as a learner: it receives the log, but does not vote yet.
     ///
-    /// The node needs an empty storage and **an ID that the cluster has never used**. A former
-    /// member's ID is not refused, but is unsafe: until the new node has caught up, it can vote or
-    /// campaign as that member. This can elect a second leader and lose committed entries. The
-    /// leader logs a warning, unless it has compacted the former voter's removal.
+    /// The node needs an empty storage, and an ID that the cluster has never used. A former
+    /// member's ID is [refused](BadChange::UsedId). That check needs storages with an identity, and
+    /// remembers only the 48 highest IDs, including those of the current members.
     AddLearner {
         /// The ID of the node to add.
         id: NodeId,
@@ -79,6 +78,13 @@ pub enum BadChange {
     /// The node already has this address.
     #[error("{0} already has this address")]
     SameAddress(NodeId),
+    /// The ID belongs to a former member. A node that has missed the removal would take the new
+    /// node for that member, and could be elected with its vote.
+    #[error(
+        "{0} was a member before, and an ID cannot be used again: give the new node an ID that \
+         this cluster has never used, and a new data directory"
+    )]
+    UsedId(NodeId),
 }
 
 impl Members {

@@ -46,38 +46,6 @@ fn a_node_that_restarts_with_its_removal_logs_it_once_the_leader_is_silent() {
     assert!(logs_removal(&mut reported, &cluster));
 }
 
-#[test]
-fn only_the_leader_warns_and_only_when_it_adds_a_former_voter() {
-    let mut cluster = Cluster::with(3, protected);
-    let mut reported = [Reported::default(), Reported::default()];
-    cluster.elect(1);
-    let add = |id: u64| Change::AddLearner {
-        id: NodeId(id),
-        address: String::new(),
-    };
-    for (change, expected) in [
-        (add(4), None),
-        (Change::Remove(NodeId(4)), None),
-        (add(4), None),
-        (Change::Demote(NodeId(3)), None),
-        (Change::Remove(NodeId(3)), None),
-        (add(5), None),
-        (add(3), Some(NodeId(3))),
-        (Change::Promote(NodeId(3)), None),
-    ] {
-        cluster
-            .with_raft(1, |raft, at| raft.force_change(at, &change))
-            .unwrap();
-        cluster.deliver_without(&[4, 5]);
-        let warnings = [1, 1, 2].map(|id: u64| {
-            let mut work = Work::default();
-            reported[id as usize - 1].add_changes(cluster.raft(id), cluster.now, 0, &mut work);
-            work.events.reused_id
-        });
-        assert_eq!(warnings, [expected, None, None], "{change:?}");
-    }
-}
-
 /// Node 1 leads a cluster whose ID is committed.
 fn registered() -> Cluster {
     let mut cluster = Cluster::of(3);

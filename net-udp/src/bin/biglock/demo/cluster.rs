@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::Context;
-use biglock::NodeId;
+use biglock::{Config, NodeId};
 use biglock_udp::ClientConfig;
 use crossbeam_channel::{Receiver, Sender};
 use fastrand::Rng;
@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use super::args::Args;
 use super::process::{Event, Incarnation, Process};
 use crate::election_options::ElectionOptions;
+use crate::node::init;
 
 /// The demo's nodes and their temporary directory. Fields drop in order, so the processes are
 /// killed and reaped before the directory is removed. If the demo itself is killed, the nodes see
@@ -46,6 +47,9 @@ impl Cluster {
             .prefix("biglock-demo-")
             .tempdir()
             .context("cannot create a temporary directory")?;
+        for id in 1..=args.nodes {
+            init::create(&Config::new(id, 1..=args.nodes), &data(folder.path(), id))?;
+        }
         let nodes = (1..=args.nodes)
             .zip(free_addresses(args.nodes)?)
             .map(|(id, addr)| {
@@ -113,7 +117,7 @@ impl Cluster {
             .arg(format!("--peers={}", peers.join(",")))
             .arg(format!("--seed={}", node.seeds.u64(..)))
             .arg("--data")
-            .arg(self.folder.path().join(format!("node-{id}")))
+            .arg(data(self.folder.path(), id))
             .args(["--events", "--exit-with-stdin", "--scratch"])
             .arg(self.folder.path())
             .args(self.elections.flags());
@@ -145,6 +149,11 @@ impl Cluster {
             process.inspect();
         }
     }
+}
+
+/// The data directory of node `id` in the demo's temporary directory.
+fn data(folder: &Path, id: u64) -> PathBuf {
+    folder.join(format!("node-{id}"))
 }
 
 /// Finds `count` free loopback ports. The sockets are all bound at once so that the ports are

@@ -13,7 +13,8 @@ use biglock_udp::{Client, ClientConfig};
 pub struct Process(pub Child);
 
 impl Process {
-    /// Runs `notes VERB` as node `id`, and waits until the node has started.
+    /// Runs `notes VERB` as node `id`, and waits until the node has started. A new node is created
+    /// first.
     pub fn start(
         verb: &str,
         nodes: &[SocketAddr],
@@ -21,6 +22,11 @@ impl Process {
         folder: &Path,
         snapshot_after_bytes: usize,
     ) -> Process {
+        if !folder.join("log").exists() {
+            let mut init = Command::new(env!("CARGO_BIN_EXE_notes"));
+            let status = init.args(["init", &id.to_string()]).arg(folder).status();
+            assert!(status.unwrap().success(), "node {id} is not created");
+        }
         let nodes: Vec<String> = nodes.iter().map(SocketAddr::to_string).collect();
         let child = Command::new(env!("CARGO_BIN_EXE_notes"))
             .args([verb, &nodes.join(","), &id.to_string()])

@@ -92,6 +92,10 @@ impl Swarm {
             // of the other kinds, so that the disk faults added below are picked more often.
             kinds.retain(|kind| !matches!(kind, Degrade) && self.one_in(2));
         }
+        if self.focus == Focus::WrongStarts {
+            // That test needs its initial members, and the data directories that it gives them.
+            kinds.retain(|kind| !matches!(kind, ChangeMembers | Replace | Diverge | ForeignFolder));
+        }
         kinds.retain(|_| self.focus != Focus::Schedules && self.one_in(3));
         kinds.extend(match self.focus {
             Focus::Nothing | Focus::TwoClusters => &[Isolate][..],
@@ -110,7 +114,7 @@ impl Swarm {
                 RestartDuringSnapshot,
                 ChangeMembers,
             ],
-            Focus::DivergedLogs => &[Restart, Transfer],
+            Focus::DivergedLogs | Focus::WrongStarts => &[Restart, Transfer],
             Focus::Snapshots => &[
                 Isolate,
                 Snapshot,
@@ -354,7 +358,8 @@ impl Swarm {
     }
 
     /// Removes a member, and adds it again with the same ID and an empty data directory. Another
-    /// node may be isolated meanwhile, so that it misses the replacement.
+    /// node may be isolated meanwhile, so that it misses the replacement. With the rules for empty
+    /// storages, the leader must refuse the ID.
     fn replace(&mut self, id: NodeId) {
         // Reusing a node ID is safe only if every storage has a data directory identity.
         if !self.shared.identities || self.shared.simple_storages {

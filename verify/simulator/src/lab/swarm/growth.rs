@@ -242,7 +242,9 @@ impl Swarm {
             return;
         };
         (self.sim).act(format!("server {} is promoted by force", id.0));
-        self.sim.context.checks.configurations.forced.insert(id);
+        if !self.shared.guards {
+            self.sim.context.checks.configurations.forced.insert(id);
+        }
         let change = Change::Promote(id);
         let is_accepted = self.with_raft(leader, |raft, at| raft.force_change(at, &change).is_ok());
         (self.sim.context).reaches(Reached::ForcedPromotion, is_accepted == Some(true));

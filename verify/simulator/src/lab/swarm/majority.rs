@@ -57,6 +57,10 @@ impl Swarm {
             order.sort_by_key(|id| (victims.contains(id), *id != leader));
         }
         let mut majority = Majority::new();
+        if self.shared.guards && self.sim.last_committed() == 0 {
+            // The first election needs all initial members.
+            majority.extend(self.committed_members().ids());
+        }
         for members in self.possible_members() {
             for &id in order.iter().filter(|&&id| members.votes(id)) {
                 if !members.are_majority(&majority) {

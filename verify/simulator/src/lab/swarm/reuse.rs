@@ -1,7 +1,8 @@
 //! Reuses the ID of a removed member (the *predecessor*) for a node with an empty data directory
 //! (the *successor*).
 //!
-//! Biglock's guards cannot make this safe in every situation; see the header of `joining.rs` in
+//! The leader refuses such an ID, unless the storages are volatile or have no identity. Biglock's
+//! other guards cannot make the reuse safe in every situation; see the header of `joining.rs` in
 //! `biglock-raft`. The simulator's safety checks are not relaxed for the unsafe situations.
 //! Instead, the simulated operator avoids them:
 //!
@@ -109,7 +110,8 @@ impl Swarm {
                 members = new;
             }
             is_initial &= members.votes(id);
-            let identity = registry.as_ref().and_then(|it| *it.folders.get(&id)?);
+            let listing = registry.as_ref().filter(|it| it.lists(id));
+            let identity = listing.and_then(|it| it.folders[&id]);
             if members.contains(id) && !(successor_has_identity && identity.is_some()) {
                 former.distinct_from = index + 1;
                 former.voted_unregistered |= members.votes(id);
@@ -120,7 +122,7 @@ impl Swarm {
     }
 
     /// Whether this node's disk has the committed entries up to `index`.
-    fn has_stored(&self, id: NodeId, index: u64) -> bool {
+    pub(super) fn has_stored(&self, id: NodeId, index: u64) -> bool {
         let term = self.sim.committed(index).map(|entry| entry.term);
         self.sim.disk(id).inspect(|stored| {
             index <= stored.log.before().index

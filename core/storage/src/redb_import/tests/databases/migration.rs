@@ -44,7 +44,7 @@ fn everything_in_the_database_moves() {
 fn a_database_counts_as_existing_data() {
     let folder = tempfile::tempdir().unwrap();
     drop(old(folder.path(), 1));
-    crate::DiskStorage::open_existing(folder.path(), 1).unwrap();
+    crate::DiskStorage::open(folder.path(), 1).unwrap();
     assert!(!folder.path().join(FILE).exists());
 }
 

@@ -1,0 +1,116 @@
+//! Checks that a directory has a node's data before it is opened, and none before it is created.
+
+use std::path::Path;
+
+use biglock_raft::NodeId;
+
+use super::error::{REPLACE, failed, unreadable};
+use super::files::{Folder, RealFolder, is_missing};
+use super::log::segment;
+use super::log::write_numbers::{self, LastWrites, WriteNumbers};
+use super::shared::Shared;
+use super::snapshot::format;
+use super::{identity, unfinished};
+use crate::{StorageError, redb_import};
+
+/// Whether the file `name` holds a log, in any format.
+fn is_log(name: &str) -> bool {
+    segment::first_write(name).is_some() || name == redb_import::DATABASE
+}
+
+fn has_log(folder: &dyn Folder) -> Result<bool, StorageError> {
+    let names = folder.names().map_err(unreadable(&folder.path("")))?;
+    Ok(names.iter().any(|name| is_log(name)))
+}
+
+/// Fails if the directory is missing or has none of a node's files. This runs before the directory
+/// is locked, so that nothing is created on an empty mount point.
+pub(super) fn require_files(path: &Path, id: NodeId) -> Result<(), StorageError> {
+    let remedy = "check the path, and that this user may read the directory";
+    let unlisted = |cause| failed("list", path, cause, remedy);
+    let folder = RealFolder::at(path).map_err(unlisted)?;
+    let names = match folder.names() {
+        Err(error) if is_missing(&error) => Vec::new(),
+        names => names.map_err(unlisted)?,
+    };
+    let others = [write_numbers::FILE, identity::FILE, unfinished::UNFINISHED];
+    let is_own = |name: &str| is_log(name) || format::is_complete(name) || others.contains(&name);
+    if names.iter().any(|name| is_own(name)) {
+        return Ok(());
+    }
+    Err(no_data(&folder, id))
+}
+
+/// Fails unless the locked directory has a log that a node may use.
+pub(super) fn require_log(shared: &Shared, id: NodeId) -> Result<(), StorageError> {
+    unfinished::check(shared, id)?;
+    let folder = &shared.folder;
+    if has_log(&**folder)? {
+        return Ok(());
+    }
+    let path = folder.path(write_numbers::FILE);
+    let (_, last) = WriteNumbers::open(folder.clone()).map_err(unreadable(&path))?;
+    refuse_lost_log(&**folder, id, last.as_ref())?;
+    Err(no_data(&**folder, id))
+}
+
+/// Fails if the locked directory has a log, or another command is filling it.
+pub(super) fn refuse_log(shared: &Shared, id: NodeId) -> Result<(), StorageError> {
+    unfinished::check(shared, id)?;
+    if !has_log(&*shared.folder)? {
+        return Ok(());
+    }
+    let path = shared.folder.path("");
+    Err(StorageError::with_remedy(
+        format!("{} already has a node's data", path.display()),
+        "a directory is created only once: start its node, or give a new node a new directory",
+    ))
+}
+
+/// Fails if a file proves that this directory, which has no log, once had one.
+pub(super) fn refuse_lost_log(
+    folder: &dyn Folder,
+    id: NodeId,
+    last: Option<&LastWrites>,
+) -> Result<(), StorageError> {
+    let Some(evidence) = evidence_of_log(folder, id, last)? else {
+        return Ok(());
+    };
+    let path = folder.path(&segment::name(1));
+    let problem = format!(
+        "{} is missing, but {evidence} shows that this node has written to it",
+        path.display()
+    );
+    Err(StorageError::with_remedy(problem, REPLACE))
+}
+
+/// The name of a file which proves that this directory once had a log, if there is one.
+fn evidence_of_log(
+    folder: &dyn Folder,
+    id: NodeId,
+    last: Option<&LastWrites>,
+) -> Result<Option<String>, StorageError> {
+    let names = folder.names().map_err(unreadable(&folder.path("")))?;
+    if last.is_some_and(|last| last.acknowledged > 0) {
+        return Ok(Some(write_numbers::FILE.into()));
+    }
+    // Snapshots and registries are written only once a log exists.
+    if let Some(snapshot) = names.iter().find(|name| format::is_complete(name)) {
+        return Ok(Some(snapshot.clone()));
+    }
+    let has_registry = names.iter().any(|name| name == identity::FILE)
+        && identity::read(folder, id)?.is_some_and(|identity| identity.registry.is_some());
+    Ok(has_registry.then(|| identity::FILE.into()))
+}
+
+/// The error for a directory without a node's data. It names the missing volume first, because
+/// creating a new directory is the wrong answer to that.
+fn no_data(folder: &dyn Folder, id: NodeId) -> StorageError {
+    let problem = format!("{} has no node's data", folder.path("").display());
+    let remedy = format!(
+        "check that its volume is mounted, and that this is the right path. Only if {id} has never \
+         run, create its directory once, with `biglock init` or `DiskStorage::create`. If its data \
+         is lost, {REPLACE}"
+    );
+    StorageError::with_remedy(problem, &remedy)
+}

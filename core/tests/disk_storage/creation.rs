@@ -1,0 +1,97 @@
+//! Creating a data directory, refusing an empty one, and recognising a copy.
+
+use std::fs;
+use std::path::Path;
+
+use biglock::{Batch, DiskStorage};
+use biglock_doubles::data_folder::{load, open, refusal, state, write};
+
+use crate::{FILE, filled, folder};
+
+#[test]
+fn a_directory_without_data_is_refused_and_stays_untouched() {
+    let folder = folder();
+    fs::create_dir(folder.path().join("lost+found")).unwrap();
+    for path in [folder.path(), &folder.path().join("missing")] {
+        let why = refusal(path, 1);
+        let (volume, init) = (why.find("volume is mounted"), why.find("biglock init"));
+        assert!(volume.is_some() && volume < init, "{why}");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+    drop(DiskStorage::create(folder.path(), 1).unwrap());
+    assert!(DiskStorage::open(folder.path(), 1).unwrap().is_new());
+}
+
+#[test]
+fn a_directory_with_data_or_its_remains_is_not_created_again() {
+    let folder = filled();
+    let create = || {
+        DiskStorage::create(folder.path(), 1)
+            .unwrap_err()
+            .to_string()
+    };
+    assert!(create().contains("already has a node's data"));
+    assert_eq!(load(&mut open(folder.path(), 1)).log.last().index, 5);
+    fs::remove_file(folder.path().join(FILE)).unwrap();
+    assert!(create().contains("is missing, but"));
+    assert!(refusal(folder.path(), 1).contains("is missing, but"));
+}
+
+fn copy_files(from: &Path, to: &Path) {
+    for file in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        fs::write(to.join(file.file_name()), fs::read(file.path()).unwrap()).unwrap();
+    }
+}
+
+/// Waits until a new file gets a later birth time than the existing ones, because the file system's
+/// clock is coarse. Returns false if the file system keeps no birth times.
+fn pass_a_tick() -> bool {
+    let birth = || {
+        tempfile::tempfile()
+            .unwrap()
+            .metadata()
+            .unwrap()
+            .created()
+            .ok()
+    };
+    let first = birth();
+    first.is_some() && (0..1_000_000).any(|_| birth() > first)
+}
+
+fn is_copy(path: &Path) -> bool {
+    load(&mut open(path, 1)).is_copy
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_copy_is_recognised_until_a_batch_or_the_operator_confirms_it() {
+    let (original, [confirmed, deleted]) = (filled(), [folder(), folder()]);
+    if !pass_a_tick() {
+        return;
+    }
+    for copy in [confirmed.path(), deleted.path()] {
+        copy_files(original.path(), copy);
+        write(&mut open(copy, 1), &Batch::new(state(3, None)));
+        assert!(is_copy(copy) && is_copy(copy));
+    }
+    let mut batch = Batch::new(state(3, None));
+    batch.confirms_copy = true;
+    write(&mut open(confirmed.path(), 1), &batch);
+    fs::remove_file(deleted.path().join("biglock.place")).unwrap();
+    assert!(!is_copy(confirmed.path()) && !is_copy(deleted.path()));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_rename_is_no_copy_but_an_earlier_version_written_over_the_files_is() {
+    let (original, saved, parent) = (filled(), folder(), folder());
+    copy_files(original.path(), saved.path());
+    if !pass_a_tick() {
+        return;
+    }
+    let renamed = parent.path().join("renamed");
+    fs::rename(original.path(), &renamed).unwrap();
+    assert!(!is_copy(&renamed));
+    copy_files(saved.path(), &renamed);
+    assert!(is_copy(&renamed));
+}

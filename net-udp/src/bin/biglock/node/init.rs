@@ -1,0 +1,73 @@
+//! `biglock init`: creates the data directory of a new node.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{bail, ensure};
+use biglock::{Config, DiskStorage, Outside};
+
+use super::plausibility;
+use super::settings::{self, Settings, StorageKind};
+use crate::errors::report_success;
+use crate::new_folder;
+use crate::output::{note, print_line};
+
+// The help text is in `main.rs`, where it overrides that of the flattened arguments.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub struct Args {
+    /// Confirm that the new cluster has only this node
+    #[arg(long)]
+    single_node: bool,
+    #[command(flatten)]
+    node: settings::Args,
+}
+
+/// Runs `biglock init`.
+pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    let settings = Settings::new(args.node)?;
+    let StorageKind::Folder(folder) = &settings.storage else {
+        bail!("a node with `memory` has no directory to create: start it with `biglock node`");
+    };
+    new_folder::refuse_unfinished(folder)?;
+    let warnings = plausibility::check(&settings, true)?;
+    check_members(&settings, args.single_node)?;
+    create(&settings.config, folder)?;
+    for warning in warnings {
+        note(format_args!("{warning}"));
+    }
+    report_success(|| {
+        let (id, folder) = (settings.config.id, folder.display());
+        Ok(print_line(format!(
+            "created {folder} for {id}: start it with `biglock node` and the same settings"
+        ))?)
+    })
+}
+
+/// Refuses the lists of initial members that no other node could expose as mistakes.
+fn check_members(settings: &Settings, single_node: bool) -> anyhow::Result<()> {
+    let Config { id, members, .. } = &settings.config;
+    ensure!(
+        members.is_empty() || settings.own_entry.is_some(),
+        "`peers` lacks {id}: give all initial members the same, complete list. To add this node to \
+         a running cluster, use --join"
+    );
+    ensure!(
+        single_node || members.len() != 1,
+        "`peers` lists only {id}: list all initial members. If the cluster really has one node, \
+         pass --single-node"
+    );
+    ensure!(
+        !single_node || members.len() == 1,
+        "--single-node is given, but `peers` lists other nodes: remove one or the other"
+    );
+    Ok(())
+}
+
+/// Creates the data directory, and records the initial members and a new identity in it.
+pub fn create(config: &Config, folder: &Path) -> anyhow::Result<()> {
+    let (settings, outside) = (config.validate()?, Outside::caller());
+    let mut storage = DiskStorage::create(folder, config.id)?;
+    biglock::node::load_storage(&outside, &settings, &mut storage, None)?;
+    Ok(())
+}
