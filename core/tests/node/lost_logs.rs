@@ -3,7 +3,7 @@
 use biglock::raft::{AppendResult, Body, Conflict, HeartbeatRound, Mismatch};
 use biglock::{MemoryStorage, NodeId, Time};
 
-use crate::harness::{Bench, leader_of_three, matched};
+use crate::harness::{Bench, append, bench, leader_of_three, matched};
 use crate::log::Lines;
 
 /// At `now`, node 2 refuses a request of the time `sent`, because its log is empty. Returns the
@@ -47,6 +47,21 @@ fn the_loss_is_logged_once_and_shown_until_the_log_is_back() {
     assert_eq!(shown(&bench), (1, 1, Some(Mismatch::OtherLost)));
     bench.deliver(2, 1, matched(1));
     assert_eq!(shown(&bench), (1, 0, None));
+}
+
+#[test]
+fn a_follower_says_that_its_leader_leaves_it_empty() {
+    let follower = bench(3);
+    let shown = || follower.node.status().mismatches.get(&NodeId(2)).copied();
+    follower.deliver(2, 1, append(5, 1, &[], 5));
+    assert_eq!(shown(), None);
+    for now in (100..=3000).step_by(100) {
+        follower.tick(now);
+        follower.deliver(2, 1, append(5, 1, &[], 5));
+    }
+    assert_eq!(shown(), Some(Mismatch::ThisEmpty));
+    follower.deliver(2, 1, append(0, 0, &[1], 0));
+    assert_eq!(shown(), None);
 }
 
 #[test]

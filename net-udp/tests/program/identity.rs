@@ -118,7 +118,7 @@ fn a_peer_with_another_key_or_none_is_logged_once() {
 
 #[test]
 fn an_address_in_the_lists_of_two_clusters_is_noticed_in_both() {
-    let mut one = Cluster::start(3);
+    let one = Cluster::start(3);
     one.expect(&["put", "a", "one"], "");
     registered(&one, 3);
 

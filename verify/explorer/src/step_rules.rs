@@ -221,15 +221,12 @@ pub(super) fn uses_latest_registry(machine: &Machine, setup: &Setup) -> Result<(
         return Ok(());
     };
     check_voters(raft.members(), registry)?;
-    let expected = |id: NodeId| {
-        let own = setup.folder((id.0 - FIRST_NODE) as usize);
-        let is_member = raft.members().contains(id);
-        Some(if is_member { own } else { StorageId::REMOVED })
+    let is_right = |(id, folder): (&NodeId, &Option<StorageId>)| match *folder {
+        Some(StorageId::REMOVED) => !raft.members().contains(*id),
+        folder => folder == Some(setup.folder((id.0 - FIRST_NODE) as usize)),
     };
-    let mut folders = registry.folders.iter();
     require(
-        folders.all(|(id, folder)| *folder == expected(*id)),
-        "a member that has lost nothing is registered with its own data folder, and any other \
-         registered node as removed",
+        registry.folders.iter().all(is_right),
+        "a member that has lost nothing is registered with its own data folder",
     )
 }

@@ -9,7 +9,7 @@ use biglock_base::time::micros;
 use serde::{Deserialize, Serialize};
 
 use super::held_commits::{HeldCommits, Sample};
-use super::lost_logs::LostLogs;
+use super::lost_logs::{EmptyLog, LostLogs};
 use super::stalled_followers::StalledFollowers;
 use crate::raft::{Message, NodeId, Raft, WriteId};
 use crate::{StorageError, Time};
@@ -109,12 +109,14 @@ pub(crate) struct DiskProblems {
     abandoned_snapshots: u64,
     stalled: StalledFollowers,
     pub(crate) lost_logs: LostLogs,
+    pub(crate) empty_log: EmptyLog,
     held_commits: HeldCommits,
     events: Vec<DiskEvent>,
 }
 
 impl DiskProblems {
     pub(crate) fn receives(&mut self, raft: &Raft, now: Time, message: &Message) {
+        self.empty_log.receives(raft, now, message);
         if self.lost_logs.receives(raft, now, message) {
             self.events.push(DiskEvent::FollowerLostLog(message.from));
         }

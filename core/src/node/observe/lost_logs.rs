@@ -3,7 +3,8 @@
 //!
 //! This is only needed for storage without an identity (the random ID of a data directory). If the
 //! storage has an identity, the protocol itself expels the follower. Otherwise the protocol ignores
-//! the follower's rejections of AppendEntries, and keeps its old match index.
+//! the follower's rejections of AppendEntries, and keeps its old match index. The follower can only
+//! see that its leader never sends it the first entry, and says so in its own status.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +13,35 @@ use crate::raft::{AppendResult, Body, Message, NodeId, Raft, Term};
 
 #[derive(Default)]
 pub(crate) struct LostLogs(BTreeMap<NodeId, Refusal>);
+
+/// Since when the leader of a term has addressed this empty node as if it had entries.
+#[derive(Default)]
+pub(crate) struct EmptyLog(Option<(Term, Time)>);
+
+impl EmptyLog {
+    /// Inspects an incoming message before the protocol handles it.
+    pub(crate) fn receives(&mut self, raft: &Raft, now: Time, message: &Message) {
+        if raft.log().last().index > 0 || raft.folder().is_some() {
+            return;
+        }
+        match message.body.inner() {
+            Body::AppendEntries { prev, .. } if prev.index > 0 => {
+                self.0.take_if(|(term, _)| *term < message.term);
+                self.0.get_or_insert((message.term, now));
+            }
+            Body::InstallSnapshot { .. } => self.0 = None,
+            _ => {}
+        }
+    }
+
+    /// The leader, if it has left this node's log empty for several election timeouts.
+    pub(crate) fn left_by(&self, raft: &Raft, now: Time) -> Option<NodeId> {
+        let (term, since) = self.0?;
+        let is_empty = raft.log().last().index == 0 && raft.snapshot_received().is_none();
+        let has_waited = term == raft.term() && since + raft.settings().operation_timeout() <= now;
+        raft.leader().filter(|_| is_empty && has_waited)
+    }
+}
 
 /// Records that a follower rejected an AppendEntries at or below its match index, which suggests
 /// that it has lost entries.
