@@ -51,7 +51,7 @@ impl fmt::Display for Wire {
 pub enum Store {
     /// [`MemoryStorage`].
     Memory,
-    /// [`DiskStorage`], on the disk that holds the target directory.
+    /// `DiskStorage`, on the disk that holds the target directory.
     Durable,
     /// [`MemoryStorage`] that sleeps for 1 ms in each write. Writes on different nodes do not delay
     /// each other, as if each node had its own disk. The measured lower bounds on latency do not

@@ -19,6 +19,7 @@ mod snapshot;
 
 mod futures;
 mod operation;
+mod unchecked;
 
 use std::ops::DerefMut;
 use std::sync::Arc;

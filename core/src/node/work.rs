@@ -3,6 +3,7 @@
 
 pub(super) mod applier;
 pub(super) mod bookmarks;
+pub(super) mod command_check;
 pub(super) mod command_notes;
 pub(super) mod command_watch;
 pub(crate) mod decoding;

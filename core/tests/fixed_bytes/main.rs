@@ -76,6 +76,7 @@ fn every_public_type_keeps_its_bytes() {
     checks.check::<Term>();
     checks.check::<Time>();
     checks.check::<TracedState>();
+    checks.check::<biglock::node::VersionStatus>();
     checks.check::<VoteResult>();
     checks.check::<Votes>();
     // Users cannot name it. Its bytes are those of the maps in `Sessions`.

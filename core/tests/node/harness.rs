@@ -525,20 +525,26 @@ impl Bench {
         self.sent.recv_timeout(TIMEOUT).expect("a message leaves")
     }
 
-    /// Makes node 1 of 3 the leader of term 1, without pre-vote. Returns when its first heartbeats
-    /// are sent.
+    /// Makes node 1 of 3 the leader of the next term, without pre-vote. Returns when its first
+    /// heartbeats are sent.
     pub fn elect(&self) {
+        let status = self.node.status();
+        let (term, last) = (status.term.0 + 1, status.last_log);
+        let request = Body::RequestVote {
+            last,
+            handed_over: false,
+        };
         self.tick(300);
         let asked = self.next_sent();
-        assert_eq!((asked.to.0, asked.body), (2, request_vote()));
-        self.deliver(2, 1, granted());
+        assert_eq!((asked.to.0, &asked.body), (2, &request));
+        self.deliver(2, term, granted());
         let left: Vec<Message> = (0..3).map(|_| self.next_sent()).collect();
-        assert_eq!((left[0].to.0, &left[0].body), (3, &request_vote()));
+        assert_eq!((left[0].to.0, &left[0].body), (3, &request));
         for (message, to) in left[1..].iter().zip([2, 3]) {
             let Body::AppendEntries { entries, .. } = &message.body else {
                 panic!("{message} is no heartbeat");
             };
-            let begins = entries[0].payload == Payload::Noop;
+            let begins = matches!(entries[0].payload, Payload::Noop | Payload::StateVersion(_));
             assert_eq!((message.to.0, entries.len(), begins), (to, 1, true));
         }
     }

@@ -431,7 +431,7 @@ fn bookmarks_that_are_damaged_missing_or_unreadable_are_refused() {
         flipped[at] ^= 1;
         assert!(is_damaged(with(&|all| all[3] = flipped.clone().into()), 4));
     }
-    let later = [&[2][..], &crc32fast::hash(&[2]).to_be_bytes()].concat();
+    let later = [&[3][..], &crc32fast::hash(&[3]).to_be_bytes()].concat();
     let why = with(&|all| all.push(later.clone().into()));
     assert!(matches!(why, ResumeError::LaterRelease));
 

@@ -6,10 +6,14 @@ use biglock::node::{Applier, ApplyResult, Job};
 use biglock::raft::{
     Entry, MAX_REPLY_BYTES, Members, Payload, Position, SessionReply, SessionRequest, StateVersion,
 };
-use biglock::{Applied, MemoryStorage, NodeId, Outside, RestoreError, StateMachine, Term, Time};
+use biglock::{
+    Applied, LocalNetwork, MemoryStorage, Node, NodeId, Outside, RestoreError, StateMachine, Term,
+    Time,
+};
+use biglock_doubles::watchdog::start_node;
 use bytes::Bytes;
 
-use crate::harness::{Bench, bench_of, ends};
+use crate::harness::{TIMEOUT, config, ends, tick};
 
 /// A state machine whose command is the length of its reply in MiB, in one byte.
 #[derive(Default)]
@@ -49,33 +53,29 @@ fn call(session: u64, sequence: u64, mebibytes: u8) -> SessionRequest {
     }
 }
 
-fn run(bench: &Bench, request: SessionRequest) -> SessionReply {
-    let call = bench.node.call(request).expect("it leads");
+fn run(node: &Node, request: SessionRequest) -> SessionReply {
+    let call = node.call(request).expect("it leads");
     ends("a session", move || call.wait()).expect("it is committed")
 }
 
-/// The leader raises the version of the replicated state long before the replies reach their limit.
 #[test]
 fn a_greedy_client_ends_only_its_own_session() {
-    let bench = bench_of(1, MemoryStorage::new(), Verbose::default(), |_| {});
-    bench.tick(300);
-    let node = bench.node.clone();
-    let leads = ends("wait for a leader", move || {
-        node.wait_for_leader(Duration::from_secs(1))
-    });
-    leads.expect("it is alone");
-    let sessions = [open(), open()].map(|open| match run(&bench, open) {
+    let (storage, transport) = (MemoryStorage::new(), LocalNetwork::new().transport(1));
+    let node = start_node(config(1, 1), storage, transport, Verbose::default()).unwrap();
+    tick(&node, 300);
+    node.wait_for_leader(TIMEOUT).expect("it is alone");
+    let sessions = [open(), open()].map(|open| match run(&node, open) {
         SessionReply::Opened { session } => session,
         other => panic!("{other:?}"),
     });
     let [honest, greedy] = sessions;
-    let once = run(&bench, call(honest, 1, 0));
+    let once = run(&node, call(honest, 1, 0));
     for sequence in 1..=MAX_REPLY_BYTES >> 22 {
-        run(&bench, call(greedy, sequence, 4));
-        bench.tick(300 + 30 * sequence);
+        run(&node, call(greedy, sequence, 4));
+        tick(&node, 300 + 30 * sequence);
     }
-    assert_eq!(run(&bench, call(greedy, 1, 4)), SessionReply::Expired);
-    assert_eq!(run(&bench, call(honest, 1, 0)), once);
+    assert_eq!(run(&node, call(greedy, 1, 4)), SessionReply::Expired);
+    assert_eq!(run(&node, call(honest, 1, 0)), once);
 }
 
 fn apply(applier: &mut Applier, first: u64, payloads: Vec<Payload>) -> ApplyResult {

@@ -56,7 +56,12 @@ impl Disk {
             _ => None,
         });
         let commands: Vec<Vec<u8>> = commands.collect();
-        snapshot_of(&codec::encode(&commands))
+        let mut data = snapshot_of(&codec::encode(&commands)).to_vec();
+        // The latest state version has an optional registry after the sessions.
+        let table = usize::from(data[7]);
+        (data[0], data[7]) = (biglock::raft::StateVersion::LATEST.0 - 1, data[7] + 1);
+        data.insert(8 + table, 0);
+        data.into()
     }
 }
 

@@ -98,7 +98,7 @@ fn the_trace_of_a_real_cluster_conforms_to_the_specification() {
 #[test]
 fn a_node_that_ran_without_a_trace_is_named_and_no_check_fails() {
     let cluster = Traced::new();
-    let untraced = Program::start(&mut cluster.command(1));
+    let untraced = Program::start_node(&mut cluster.command(1));
     let (second, third) = (cluster.start(2), cluster.start(3));
     cluster.put("apple");
     stop([untraced]);

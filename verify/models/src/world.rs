@@ -96,6 +96,7 @@ pub struct NodeSpec {
     checks_leader: bool,
     ordered: bool,
     guarded: bool,
+    typed: bool,
     wire: Wire,
     disk: Stored,
     files: Option<SnapshotFiles>,
@@ -118,6 +119,7 @@ impl NodeSpec {
             checks_leader: false,
             ordered: false,
             guarded: false,
+            typed: false,
             wire: Wire::Nowhere,
             disk: Stored::default(),
             files: None,
@@ -170,6 +172,12 @@ impl NodeSpec {
     /// Enables the rules for empty storages, so that a first election needs every member.
     pub(crate) fn guarded(mut self) -> NodeSpec {
         self.guarded = true;
+        self
+    }
+
+    /// Lets the node check the typed commands of its state machine, and raise its versions.
+    pub(crate) fn typed(mut self) -> NodeSpec {
+        self.typed = true;
         self
     }
 
@@ -318,6 +326,8 @@ impl World {
             world: self.clone(),
             machine: self.run.machine(id),
         };
+        let typed = spec.machine.as_ref().filter(|_| spec.typed);
+        let check = typed.and_then(|machine| machine.command_check());
         let machine: Box<dyn StateMachine> = match spec.machine {
             Some(machine) => Box::new(JudgedMachine::new(id, self, machine)),
             None => Box::new(ModelMachine {
@@ -328,7 +338,10 @@ impl World {
                 done: Commands::default(),
             }),
         };
-        let shared = NodeState::new(raft, Box::new(disk), machine, spec.id);
+        let mut shared = NodeState::new(raft, Box::new(disk), machine, spec.id);
+        if spec.typed {
+            shared.follow_versions(&Outside::claim("start"), check.clone(), None, spec.id);
+        }
         let watch = Watch {
             node: id,
             boot,
@@ -342,7 +355,7 @@ impl World {
             kind: spec.wire,
             machine: self.run.machine(id),
         };
-        let mut engine = NodeThreads::new(monitor, id, Arc::new(wire));
+        let mut engine = NodeThreads::new(monitor, id, Arc::new(wire)).with_command_check(check);
         if let Some(files) = spec.files {
             self.facts().files.insert(id, (files.clone(), 0));
             engine = engine.with_snapshot_store(Arc::new(files));

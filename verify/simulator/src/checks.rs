@@ -59,6 +59,10 @@ pub(super) struct Checks {
     /// Whether the nodes run a user's state machine instead of the key-value store. Its snapshots
     /// cannot be compared byte by byte, because equal states may be encoded differently.
     pub(super) has_service: bool,
+    /// Whether the leader rewrites commands before it appends them, because they are typed.
+    pub(super) has_typed_commands: bool,
+    /// If set, collects the snapshots of a user's state machine, each with the node that has it.
+    pub(super) service_snapshots: Option<Vec<(NodeId, Snapshot)>>,
     /// For each snapshot restore, the node's applied index before and after the restore.
     pub(super) restores: Vec<(u64, u64)>,
     /// The content of the backups that were taken.
@@ -178,6 +182,9 @@ impl Checks {
                 "{} has a wrong length for its snapshot",
                 raft.id()
             );
+            if let Some(snapshots) = &mut self.service_snapshots {
+                snapshots.push((raft.id(), whole));
+            }
         }
         let restored = last.is_none_or(|last| last.index <= raft.applied());
         let stored = Some((raft.latest_write(), raft.durable_write(), restored));
@@ -287,7 +294,9 @@ impl Checks {
     pub(super) fn check_own_reply(&self, call: (u64, u64), command: &Bytes, reply: &SessionReply) {
         let ((session, sequence), ran) = (call, self.commands.get(&call));
         let is_own = match reply {
-            SessionReply::Done(_) => ran == Some(command),
+            SessionReply::Done(_) => {
+                ran.is_some_and(|ran| ran == command || self.has_typed_commands)
+            }
             other => *other == SessionReply::Expired,
         };
         assert!(

@@ -15,6 +15,7 @@ use fastrand::Rng;
 
 use super::goals::Reached;
 use super::machine::Machine;
+use super::requests::propose;
 use super::workload::{ServiceCall, ServiceHistory, Workload};
 use super::{Context, Event, Outcome, Ticket, between};
 use crate::linearizable::{History, OperationId};
@@ -368,7 +369,7 @@ impl Clients {
                 let (ticket, responder) = context.ticket(Outcome::Decided);
                 let payload = Payload::Session(request.into());
                 let result =
-                    machine.call(context, |s, now| s.propose(now, [(payload, responder)]).1);
+                    machine.call(context, |node, now| propose(node, now, payload, responder));
                 let leader = match result {
                     Some(Err(ProposeError::NotLeader { leader })) => leader,
                     _ => None,

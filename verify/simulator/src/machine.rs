@@ -67,6 +67,8 @@ pub(super) struct Machine {
     /// Creates the user's state machine at each start. With `None`, the node runs the key-value
     /// store.
     pub(super) service: Option<Rc<dyn Fn() -> Box<dyn StateMachine>>>,
+    /// Whether that state machine may be unable to read the log, which stops the node.
+    pub(super) may_lack_version: bool,
 }
 
 /// A running node.
@@ -161,6 +163,7 @@ impl Machine {
             former_member: None,
             apply_time: None,
             service: None,
+            may_lack_version: false,
         }
     }
 
@@ -189,6 +192,10 @@ impl Machine {
         });
         let mut disk = Box::new(self.disk.clone());
         let mut machine = self.service.as_ref().map_or(machine as _, |new| new());
+        let check = machine.command_check();
+        if self.features.founds_with_latest {
+            raft.found_with_latest_version(check.as_ref().and_then(|check| check.first_command()));
+        }
         if let Some(state) = &disk.state {
             state.undo(context.random.usize(..=UNSYNCED));
             self.check_bookmarks(context);
@@ -204,6 +211,10 @@ impl Machine {
         let mut shared = NodeState::new(raft, disk, machine, seed);
         if let Some(resumption) = resumption.unwrap_or_else(|why| panic!("{}: {why}", self.id)) {
             shared.resume(resumption);
+        }
+        if self.features.offers_upgrades {
+            let files = self.disk.store();
+            shared.follow_versions(&context.outside, check, files.as_deref(), self.boot);
         }
         if let Some(pause) = self.features.apply_pause {
             shared.run_user_code_apart(self.apply_time.is_some());

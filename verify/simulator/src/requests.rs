@@ -1,6 +1,6 @@
 //! The calls that tests and clients make to a simulated cluster.
 
-use biglock::node::{NodeState, Served};
+use biglock::node::{Decided, NodeState, Responder, Served};
 use biglock::raft::{Change, ChangeRefused, Payload, Raft, TransferRefused};
 use biglock::{ConfirmError, NodeId, ProposeError, ReadError, Term, Time};
 use bytes::Bytes;
@@ -8,6 +8,19 @@ use bytes::Bytes;
 use super::pairs::Ingredient;
 use super::{ClientId, Outcome, Plan, Sim, Ticket};
 use crate::linearizable::History;
+
+/// Proposes `payload` after the node's check of typed commands, as a real caller does.
+pub(super) fn propose(
+    node: &mut NodeState,
+    now: Time,
+    mut payload: Payload,
+    responder: Responder<Decided>,
+) -> Result<(), ProposeError> {
+    if let Some(check) = node.command_check() {
+        check.admit(&mut payload);
+    }
+    node.propose(now, [(payload, responder)]).1
+}
 
 impl Sim {
     /// Proposes a command at a node.
@@ -21,9 +34,7 @@ impl Sim {
     ) -> Result<Ticket, Option<ProposeError>> {
         let payload = Payload::Command(command.into());
         let (ticket, responder) = self.context.ticket(Outcome::Decided);
-        let result = self.call(id, |shared, now| {
-            shared.propose(now, [(payload, responder)]).1
-        });
+        let result = self.call(id, |shared, now| propose(shared, now, payload, responder));
         self.settled(ticket, result)
     }
 

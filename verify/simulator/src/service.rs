@@ -5,6 +5,7 @@ mod audit;
 mod cluster;
 mod instance;
 mod outcome;
+mod rollout;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ use self::audit::Audit;
 use self::cluster::{Cluster, Size};
 use self::instance::Service;
 pub use self::outcome::{Failure, Summary};
+use self::rollout::Rollout;
 use super::chosen_seeds::chosen_seeds;
 use super::linearizable::model;
 use super::workload::{NextCommand, ServiceCall, ServiceClient, ServiceHistory};
@@ -71,6 +73,7 @@ pub struct ServiceTest<M> {
     service: Service<M>,
     workload: NextCommand,
     model: Option<Model<M>>,
+    rollout: Option<Rollout>,
     size: Size,
     seeds: RangeInclusive<u64>,
 }
@@ -95,6 +98,7 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
             service: Service::new(Rc::new(new)),
             workload: Rc::new(move |client| workload(client).into()),
             model: None,
+            rollout: None,
             size: Size {
                 nodes: 3,
                 clients: 3,
@@ -132,6 +136,27 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
         self
     }
 
+    /// Also tests the upgrade of a typed service to its latest [version](biglock::typed#versions).
+    /// `earlier` creates the state machine of the former program.
+    ///
+    /// All nodes start with that program. During the faults, they move between both programs, and
+    /// the upgrade is requested at random times. It has happened by the middle of the run. Every
+    /// node's replies and snapshots must equal those of a single instance of the new program.
+    ///
+    /// The workload may mix commands of both versions. A command that the version in force cannot
+    /// decode gets a reply that decodes as `TypedError::Undecodable`.
+    pub fn upgrade_from<E: StateMachine + 'static>(
+        mut self,
+        earlier: impl Fn() -> E + 'static,
+    ) -> Self {
+        self.rollout = Some(Rollout {
+            earlier: Rc::new(move || Box::new(earlier())),
+            mistaken: None,
+            begins_without_seals: false,
+        });
+        self
+    }
+
     /// Sets how two states are compared. Without it, the test sees a state only through replies and
     /// snapshots, and misses a field that is in neither.
     pub fn same_state(mut self, are_same: impl Fn(&M, &M) -> bool + 'static) -> Self {
@@ -139,8 +164,8 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
         self
     }
 
-    /// Sets how a failure report formats a command and its reply. The default prints their escaped
-    /// bytes.
+    /// Sets how a failure report formats a command and its reply. The default prints typed ones as
+    /// JSON, and others as escaped bytes.
     pub fn describe(mut self, text: impl Fn(&[u8], &[u8]) -> String + 'static) -> Self {
         self.service.describe = Box::new(text);
         self
@@ -237,7 +262,8 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
 
     fn run_seed(&self, seed: u64) -> Result<(Cluster, Audit<'_, M>), Failure> {
         let new = self.service.new.clone();
-        let mut cluster = Cluster::new(seed, self.size, Rc::new(move || Box::new(new())));
+        let program = Rc::new(move || Box::new(new()) as _);
+        let mut cluster = Cluster::new(seed, self.size, program, self.rollout.clone());
         let audit = catch(|| Audit::new(&self.service, seed));
         let mut audit = audit.map_err(|why| cluster.failure(&why))?;
         let ran = catch(|| cluster.run(&self.workload, &mut |sim| audit.follow(sim)));
@@ -248,6 +274,31 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
         });
         checked.map_err(|why| cluster.failure(&why))?;
         Ok((cluster, audit))
+    }
+}
+
+/// What only Biglock's own tests of an upgrade need.
+#[cfg(feature = "lab")]
+impl<M: StateMachine + 'static> ServiceTest<M> {
+    pub(crate) fn beginning_without_seals(mut self) -> Self {
+        self.rollout
+            .as_mut()
+            .expect("an upgrade")
+            .begins_without_seals = true;
+        self
+    }
+
+    pub(crate) fn with_mistaken<E: StateMachine + 'static>(mut self, program: fn() -> E) -> Self {
+        let rollout = self.rollout.as_mut().expect("an upgrade");
+        rollout.mistaken = Some(Rc::new(move || Box::new(program())));
+        self
+    }
+
+    /// Runs `seed`, whatever the environment chooses, and without the replay in a later second.
+    pub(crate) fn run_one(&self, seed: u64) {
+        if let Err(failure) = self.run_seed(seed) {
+            panic!("{}", failure.message);
+        }
     }
 }
 

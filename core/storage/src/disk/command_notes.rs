@@ -1,5 +1,5 @@
-//! Stores the *command notes*, which record the log entries that a typed state machine has decoded.
-//! The node uses them after a restart to detect that the command type has changed.
+//! Reads the *command notes*, in which releases up to 0.3.16 recorded the log entries that a typed
+//! state machine had decoded. A node uses them to detect that the command type has changed since.
 //!
 //! | bytes | content |
 //! |---|---|
@@ -9,11 +9,10 @@
 //! | 4 | their checksum |
 //! | | the notes, possibly followed by leftovers of an earlier, longer write |
 //!
-//! The file is overwritten in place and never fsynced. The notes are optional, so a file that is
-//! corrupt or has another version is treated as missing.
+//! The notes are optional, so a file that is corrupt or has another version is treated as missing.
 
 use std::fs;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 use super::files::Folder;
@@ -43,17 +42,19 @@ fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
     (checksum_of(0, notes) == u32::from_be_bytes(*checksum)).then(|| notes.to_vec())
 }
 
-pub(super) fn write(folder: &dyn Folder, notes: &[u8]) -> io::Result<()> {
-    // If the directory was moved or replaced, its path may now belong to another node, so write
-    // nothing. `check_files` reports the lost directory.
-    if !folder.is_in_place() {
-        return Ok(());
-    }
-    let mut file = match folder.open(FILE) {
-        Err(error) if error.kind() == ErrorKind::NotFound => folder.create(FILE)?,
-        opened => opened?,
-    };
-    let (length, checksum) = (notes.len() as u32, checksum_of(0, notes));
-    let head = [length, checksum].map(u32::to_be_bytes);
-    file.write_at(0, &[MAGIC, head.as_flattened(), notes].concat())
+/// Durably writes the notes into a directory that `biglock recover` is creating.
+///
+/// # Errors
+/// If the file cannot be written.
+pub fn write_command_notes(folder: &Path, notes: &[u8]) -> io::Result<()> {
+    let head = [notes.len() as u32, checksum_of(0, notes)].map(u32::to_be_bytes);
+    let mut options = fs::File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .open(folder.join(FILE))?;
+    file.write_all(&[MAGIC, head.as_flattened(), notes].concat())?;
+    file.sync_all()
 }

@@ -2,7 +2,6 @@
 
 mod folder_copy;
 
-use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -13,7 +12,7 @@ use biglock::disk_parts::{self, Salvaged};
 use biglock::node::recovered_notes;
 use biglock::raft::ClusterId;
 use biglock::storage::write_access;
-use biglock::{Batch, DiskStorage, Members, NodeId, Outside, SnapshotStore, Storage, StorageError};
+use biglock::{Batch, DiskStorage, Members, NodeId, Outside, Storage, StorageError};
 
 use crate::new_folder::{self, NewFolder, NewTerms};
 use crate::output::print_report;
@@ -237,12 +236,8 @@ fn make_single(
     let copy = identity
         .context("the new data directory has no identity")?
         .folder;
-    if let Some((store, notes)) = store.zip(disk_parts::read_command_notes(&args.data)) {
-        save_notes(
-            &*store,
-            folder,
-            &recovered_notes(&notes, original, copy, last.index),
-        )?;
+    if let Some(notes) = disk_parts::read_command_notes(&args.data) {
+        save_notes(folder, &recovered_notes(&notes, original, copy, last.index))?;
     }
     let batch = only_member(&stored, registry.as_ref(), (id, copy), args.terms.above());
     storage.write(&outside, batch)?;
@@ -258,11 +253,9 @@ fn make_single(
 }
 
 /// Durably saves the notes with which a node detects a changed command type.
-fn save_notes(store: &dyn SnapshotStore, folder: &Path, notes: &[u8]) -> Result<(), StorageError> {
+fn save_notes(folder: &Path, notes: &[u8]) -> Result<(), StorageError> {
     let path = folder.join(disk_parts::COMMAND_NOTES);
-    let saved = store.save_command_notes(notes);
-    let synced = saved.and_then(|()| File::options().write(true).open(&path)?.sync_all());
-    synced.map_err(|why| {
+    disk_parts::write_command_notes(folder, notes).map_err(|why| {
         let problem = format!("can't write {}: {why}", path.display());
         let remedy = write_access::remedy(why).unwrap_or("check the disk and its free space");
         StorageError::with_remedy(problem, remedy)

@@ -64,6 +64,7 @@ impl Machine {
             raft.order_succession();
             let limits = LongMessages::new(raft.settings().max_payload, raft.max_command());
             raft.allow_long_messages(limits);
+            raft.offer_upgrades(1);
             if setup.log_on_disk {
                 raft.read_log_from_disk();
                 raft.limit_log_memory_to(0);

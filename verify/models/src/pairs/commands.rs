@@ -88,13 +88,14 @@ pub(super) async fn propose_all(caller: &Caller) -> Outcome {
     outcome
 }
 
-/// A typed command for the fake state machine, which echoes each command. Its two bytes must
-/// therefore also decode as a reply: the first as the tag, and the second as the value.
+/// A typed command for the fake state machine, which echoes each command. Its bytes must
+/// therefore also decode as a reply: the first as the status, and the rest, with the seal, as the
+/// value.
 #[derive(Serialize, Deserialize)]
 struct Echo(u8, u8);
 
 impl typed::Command for Echo {
-    type Reply = u8;
+    type Reply = (u8, [u8; 16]);
 }
 
 pub(super) async fn propose_typed(caller: &Caller) -> Outcome {
@@ -113,7 +114,7 @@ pub(super) async fn propose_typed(caller: &Caller) -> Outcome {
         proposal.await
     };
     assert_eq!(
-        reply.map_err(failed)?,
+        reply.map_err(failed)?.0,
         command.1,
         "the reply of the command"
     );

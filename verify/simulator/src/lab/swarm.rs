@@ -58,6 +58,7 @@ mod reuse;
 mod schedules;
 mod setup;
 mod survivor;
+mod versions;
 mod wrong_starts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -160,6 +161,11 @@ pub fn diverged_logs(seed: u64) {
 /// while the members that have the latest entries are down.
 pub fn wrong_starts(seed: u64) {
     run(seed, Focus::WrongStarts);
+}
+
+/// Two versions of a typed service mix, until the cluster changes to the later one.
+pub fn service_versions(seed: u64) {
+    versions::run(seed);
 }
 
 /// The nodes also receive a second cluster's messages, as if that cluster had misconfigured

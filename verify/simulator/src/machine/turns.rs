@@ -165,6 +165,7 @@ impl Machine {
             return false;
         }
         let has_reason = node.shared.raft.wants_snapshot() || node.shared.waiting_callers() > 0;
+        let has_reason = has_reason || node.shared.replaces_old_data();
         let (work, job) = self.section(context, |shared, _| shared.take_apply_work());
         assert!(
             has_reason || !matches!(job, Some((_, Job::Snapshot { .. } | Job::Freeze(_)))),
@@ -236,6 +237,11 @@ impl Machine {
         let (id, raft) = (self.id, &node.shared.raft);
         match node.shared.stopped() {
             Some(Stopped::Storage(_)) if self.disk.has_failed() => return,
+            Some(Stopped::StateMachine(_) | Stopped::StateMachineFailed(_))
+                if self.may_lack_version =>
+            {
+                return;
+            }
             Some(why) => panic!("{id} stops without a fault: {why}"),
             None => {}
         }

@@ -99,7 +99,7 @@ pub(super) struct Audit<'a, M> {
     random: Rng,
 }
 
-impl<'a, M: StateMachine> Audit<'a, M> {
+impl<'a, M: StateMachine + 'static> Audit<'a, M> {
     /// # Panics
     /// If the empty state breaks an invariant.
     pub(super) fn new(service: &'a Service<M>, seed: u64) -> Self {
@@ -150,6 +150,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         catch(|| self.follow(sim))?;
         let mut cuts: Vec<_> = (0..SNAPSHOTS).map(|_| self.random_cut()).collect();
         let checked = ran.and_then(|()| self.check_nodes(sim)).and_then(|()| {
+            catch(|| self.check_replicas(sim))??;
             self.check_determinism().map_err(text)?;
             let mut each = cuts.iter();
             each.try_for_each(|&cut| self.check_snapshot(cut, WINDOW).map_err(text))
@@ -204,6 +205,30 @@ impl<'a, M: StateMachine> Audit<'a, M> {
             }
         }
         Ok(())
+    }
+
+    /// Compares the state in each snapshot that the nodes had during a rollout with that of a single
+    /// instance. Their replies alone may hide a conversion at another index.
+    fn check_replicas(&self, sim: &Sim) -> Result<(), String> {
+        let mut snapshots = Vec::from_iter(sim.context.checks.service_snapshots.iter().flatten());
+        snapshots.sort_by_key(|(_, snapshot)| snapshot.last.index);
+        snapshots.dedup_by_key(|(_, snapshot)| (snapshot.last, snapshot.data.clone()));
+        let mut single = self.service.instance();
+        snapshots.into_iter().try_for_each(|(id, snapshot)| {
+            let (last, mut replica) = (snapshot.last.index as usize, self.service.instance());
+            self.advance(&mut single, last)?;
+            let same = replica.restore(last, &snapshot.data).and_then(|()| {
+                let both = [&mut single, &mut replica];
+                self.service.compare(both, Order::IsIgnored)
+            });
+            same.map_err(|why| {
+                format!(
+                    "the state of {id} differs from a single instance: {why}. The earlier version \
+                     must behave alike in both programs{}",
+                    self.last_commands(last)
+                )
+            })
+        })
     }
 
     /// Checks that applying the same log always gives the same replies and states.

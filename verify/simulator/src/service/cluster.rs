@@ -1,13 +1,13 @@
 //! The simulated cluster of a `ServiceTest`, with its settings, clients and seeded random faults.
 
 use std::ops::Range;
-use std::rc::Rc;
 use std::time::Duration;
 
 use biglock::raft::{Change, Members, Payload, Raft, Settings};
-use biglock::{NodeId, StateMachine, Time};
+use biglock::{NodeId, Time};
 
 use super::outcome::{Failure, Summary};
+use super::rollout::{Program, Rollout};
 use crate::features::Features;
 use crate::workload::{LONGEST_COMMAND, NextCommand, Workload};
 use crate::{DiskFaults, LinkFaults, Plan, Sim, diagram};
@@ -30,6 +30,8 @@ enum Fault {
     StallDisk,
     Transfer,
     ReplaceMember,
+    /// Only in a [rollout](super::rollout).
+    Deploy,
 }
 
 /// The faults to inject. Each round injects every fault once, in a random order.
@@ -46,14 +48,17 @@ const ROUND: [Fault; 8] = [
 
 /// How long the cluster may take to recover once the faults end. The limit is generous, because a
 /// node that was told of its removal waits a long time before it contacts the cluster again.
-const RECOVERY: Duration = Duration::from_secs(120);
+pub(super) const RECOVERY: Duration = Duration::from_secs(120);
 
 /// A callback that runs after each simulation event.
-type Observer<'a> = &'a mut dyn FnMut(&Sim);
+pub(super) type Observer<'a> = &'a mut dyn FnMut(&Sim);
 
 pub(super) struct Cluster {
     pub(super) sim: Sim,
     size: Size,
+    /// The program under test.
+    pub(super) program: Program,
+    pub(super) rollout: Option<Rollout>,
     /// The seed, and the numbers of crashes and partitions so far.
     summary: Summary,
 }
@@ -64,11 +69,15 @@ impl Cluster {
     pub(super) fn new(
         seed: u64,
         size: Size,
-        new: Rc<dyn Fn() -> Box<dyn StateMachine>>,
+        program: Program,
+        rollout: Option<Rollout>,
     ) -> Cluster {
         let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
         sim.let_clocks_drift(10_000);
-        sim.context.checks.has_service = true;
+        let checks = &mut sim.context.checks;
+        checks.has_service = true;
+        checks.has_typed_commands = program().command_check().is_some();
+        checks.service_snapshots = rollout.as_ref().map(|_| Vec::new());
         let founders = Members::voting((1..=size.nodes).map(NodeId));
         for id in (1..=size.nodes + 1).map(NodeId) {
             let members = Some(founders.clone()).filter(|members| members.contains(id));
@@ -83,9 +92,12 @@ impl Cluster {
             sim.add_machine(settings, DiskFaults::default());
         }
         for machine in sim.machines.values_mut() {
-            machine.service = Some(new.clone());
+            let first = rollout.as_ref().map_or(&program, |it| &it.earlier);
+            (machine.service, machine.may_lack_version) = (Some(first.clone()), rollout.is_some());
             machine.apply_time = Some(Duration::ZERO..Duration::from_millis(2));
             machine.features = Features {
+                offers_upgrades: true,
+                founds_with_latest: rollout.as_ref().is_none_or(|it| !it.begins_without_seals),
                 process_checks: true,
                 receives_together: true,
                 apply_pause: Some(Duration::from_millis(2)),
@@ -97,7 +109,13 @@ impl Cluster {
             seed,
             ..Summary::default()
         };
-        Cluster { sim, size, summary }
+        Cluster {
+            sim,
+            size,
+            program,
+            rollout,
+            summary,
+        }
     }
 
     /// Runs the clients while injecting faults. Then repairs everything, and runs until all members
@@ -114,11 +132,33 @@ impl Cluster {
             let workload = Workload::new(id.0, self.sim.random().fork(), workload.clone());
             self.sim.clients.set_workload(id, workload);
         }
-        let mut round = Vec::new();
         self.pass(300..600, observer);
-        while self.sim.now().since(Time::ZERO) < self.size.duration {
+        if self.rollout.is_some() {
+            self.cause_faults(self.size.duration / 2, observer);
+            self.finish_rollout(observer);
+        }
+        self.cause_faults(self.size.duration, observer);
+        self.finish_rollout(observer);
+        self.repair();
+        self.sim.act("the faults end".into());
+        self.sim.stop_clients();
+        assert!(
+            self.run_until(RECOVERY, observer, has_recovered),
+            "without faults, the cluster does not recover within {RECOVERY:?}"
+        );
+    }
+
+    /// Injects faults until the simulated time `end`.
+    fn cause_faults(&mut self, end: Duration, observer: Observer<'_>) {
+        let mut round = Vec::new();
+        while self.sim.now().since(Time::ZERO) < end {
             if round.is_empty() {
                 round.extend(ROUND);
+                round.extend(
+                    self.rollout
+                        .iter()
+                        .flat_map(|_| [Fault::Deploy; ROUND.len()]),
+                );
                 self.sim.random().shuffle(&mut round);
             }
             if let Some(fault) = round.pop() {
@@ -131,13 +171,6 @@ impl Cluster {
                 self.pass(0..500, observer);
             }
         }
-        self.repair();
-        self.sim.act("the faults end".into());
-        self.sim.stop_clients();
-        assert!(
-            self.run_until(RECOVERY, observer, has_recovered),
-            "without faults, the cluster does not recover within {RECOVERY:?}"
-        );
     }
 
     fn cause(&mut self, fault: Fault, observer: Observer<'_>) {
@@ -147,6 +180,7 @@ impl Cluster {
         let victim = [leader, ids[0]][self.sim.random().usize(..2)];
         match fault {
             Fault::Crash => self.crash(victim),
+            Fault::Deploy => self.deploy_any(victim),
             Fault::CrashAll => ids.into_iter().for_each(|id| self.crash(id)),
             Fault::Isolate => {
                 ids.retain(|&id| id != victim);
@@ -204,7 +238,7 @@ impl Cluster {
         let _ = self.sim.change_members(leader, &change);
     }
 
-    fn crash(&mut self, id: NodeId) {
+    pub(super) fn crash(&mut self, id: NodeId) {
         self.summary.crashes += u64::from(self.sim.is_up(id));
         self.sim.crash(id);
     }
@@ -214,19 +248,20 @@ impl Cluster {
         self.sim.network().to_clients = links.clone();
     }
 
-    fn repair(&mut self) {
+    pub(super) fn repair(&mut self) {
         self.sim.heal();
         self.set_links(&LinkFaults::fair());
+        self.replace_stopped_programs();
         self.sim.start_all();
     }
 
     /// Runs the simulation for a random number of milliseconds in the range `millis`.
-    fn pass(&mut self, millis: Range<u64>, observer: Observer<'_>) {
+    pub(super) fn pass(&mut self, millis: Range<u64>, observer: Observer<'_>) {
         let time = Duration::from_millis(self.sim.random().u64(millis));
         self.run_until(time, observer, |_| false);
     }
 
-    fn run_until(
+    pub(super) fn run_until(
         &mut self,
         limit: Duration,
         observer: Observer<'_>,

@@ -38,18 +38,21 @@ const ROUND_TRIPS: usize = 16;
 /// A failure report truncates each command and reply to this many bytes by default.
 const SHOWN: usize = 48;
 
-impl<M: StateMachine> Service<M> {
+impl<M: StateMachine + 'static> Service<M> {
     pub(super) fn new(new: Rc<dyn Fn() -> M>) -> Service<M> {
         let escaped = |bytes: &[u8]| match bytes.split_at(bytes.len().min(SHOWN)) {
             (all, []) => format!("\"{}\"", all.escape_ascii()),
             (start, _) => format!("\"{}..\" ({} bytes)", start.escape_ascii(), bytes.len()),
         };
+        let program = new.clone();
         Service {
             new,
             invariants: Vec::new(),
             same_state: None,
             describe: Box::new(move |command, reply| {
-                format!("{} -> {}", escaped(command), escaped(reply))
+                let check = program().command_check();
+                let typed = check.and_then(|check| check.describe(command, reply));
+                typed.unwrap_or_else(|| format!("{} -> {}", escaped(command), escaped(reply)))
             }),
         }
     }
@@ -57,7 +60,7 @@ impl<M: StateMachine> Service<M> {
     /// An instance with the empty state.
     pub(super) fn instance(&self) -> Instance<M> {
         Instance {
-            applier: Applier::new((self.new)()),
+            applier: Applier::like_a_node((self.new)()),
             outside: Outside::claim("audit"),
             applied: 0,
             snapshot: None,

@@ -30,6 +30,19 @@ pub fn blocked(details: &StatusDetails) -> Option<(&'static str, String)> {
     Some(("state machine", text))
 }
 
+/// Formats the row with the versions of the state, and the members that delay an upgrade.
+pub fn versions(details: &StatusDetails) -> Option<(&'static str, String)> {
+    let versions = details.versions.as_ref()?;
+    let mut text = format!("state {}", versions.state);
+    if let Some(service) = versions.service {
+        text += &format!(", service {service}");
+    }
+    for id in &versions.delayed_by {
+        text += &format!("\n{id} delays the next version: start the new program there");
+    }
+    Some(("versions", text))
+}
+
 /// The section of the manual that explains what to do about lost files.
 pub const LOST_FILES_HELP: &str = "docs/recovery.md#lost-files";
 

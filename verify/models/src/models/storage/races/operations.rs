@@ -6,8 +6,6 @@
 //!
 //! `discard_unrecorded` is left out. It only unlinks a file that no other thread may use.
 
-use std::io::ErrorKind;
-
 use biglock::{Outside, Snapshot, SnapshotData, StorageError};
 use loom::thread;
 
@@ -27,7 +25,6 @@ pub(super) enum Thread {
     Disk,
     Snapshot,
     Transfer,
-    Apply,
     /// Any thread that reads a snapshot, such as that of a backup. There can be several.
     Reader,
     Background,
@@ -58,8 +55,6 @@ pub(super) enum Operation {
     /// Reads all committed entries.
     ReadAll,
     CheckFiles,
-    /// Saves the command notes, and loads them again.
-    Notes,
     OpenCurrent,
     /// Opens the snapshot that the current one has replaced.
     OpenReplaced,
@@ -100,7 +95,6 @@ pub(super) const OPERATIONS: &[Operation] = &[
     ReadOne,
     ReadAll,
     CheckFiles,
-    Notes,
     OpenCurrent,
     OpenReplaced,
     Release,
@@ -116,7 +110,6 @@ impl Operation {
                 Thread::Transfer
             }
             DiscardPartial | ReadOne | ReadAll | CheckFiles => Thread::Transfer,
-            Notes => Thread::Apply,
             OpenCurrent | OpenReplaced | Release => Thread::Reader,
             Jobs => Thread::Background,
         }
@@ -183,15 +176,6 @@ impl Operation {
                 store.check_files()?;
                 let state = scene.folder.mark_crash_point();
                 scene.effects().disk_after_check = state;
-            }
-            Notes => {
-                let saved = store.save_command_notes(b"notes");
-                saved.map_err(|why| match why.kind() {
-                    ErrorKind::StorageFull => StorageError::no_room(why.to_string()),
-                    _ => StorageError::new(why.to_string()),
-                })?;
-                let loaded = store.load_command_notes().unwrap_or_default();
-                assert!(loaded == b"notes", "the command notes are lost");
             }
             OpenCurrent => open(scene, scene.before.stored.snapshot.as_ref())?,
             OpenReplaced => open(scene, scene.replaced.as_ref())?,
