@@ -161,3 +161,8 @@ pub(super) fn stops_unchecked() -> bool {
     }
     is_unchecked
 }
+
+/// Whether a node is calling its state machine, at a position before the switch to seals.
+pub(super) fn is_before_seals() -> bool {
+    Run::current().is_some_and(|node| node.rules == Rules::Plain)
+}

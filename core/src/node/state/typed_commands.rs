@@ -2,7 +2,6 @@
 //! commands that it has checked, and every node replaces outdated data by a snapshot.
 
 use super::NodeState;
-use crate::node::work::applier::Applier;
 use crate::node::work::command_notes::CommandNotes;
 use crate::node::work::command_watch::CommandWatch;
 use crate::node::work::snapshot_data::stored_version;
@@ -19,9 +18,9 @@ pub(super) struct TypedCommands {
     /// The first entry found at startup that this program cannot decode. A leader that has it will
     /// stop there, and must append no command, or no program could read the whole log.
     undecodable: Option<Position>,
-    /// Set after the switch to seals and after each upgrade, until a snapshot has replaced the
+    /// After the switch to seals or an upgrade, the index that a snapshot must reach to replace the
     /// earlier data. A later program could misread that data, or lack its code.
-    replaces_old_data: bool,
+    old_data_until: u64,
 }
 
 impl NodeState {
@@ -50,7 +49,7 @@ impl NodeState {
         let mut watch = CommandWatch::new(run, check.is_some(), notes);
         // An on-disk state resumes without reading its earlier entries, which may lack seals.
         watch.has_old_data = self.raft.applied() > 0 && stored < Some(StateVersion::SEALED);
-        let mut applier = self.apply.applier.take().expect("no job has begun");
+        let applier = self.apply.applier.as_mut().expect("no job has begun");
         applier.watch = Some(Box::new(watch));
 
         self.typed.undecodable = check.as_ref().and_then(|check| {
@@ -60,9 +59,8 @@ impl NodeState {
             Some(Position { term, index })
         });
         self.typed.check = check;
-        let versions = self.read_versions(&applier);
+        let versions = self.read_versions();
         self.raft.record_applied_versions(versions);
-        self.apply.applier = Some(applier);
     }
 
     /// The check that a caller must apply to each proposal before it takes
@@ -72,12 +70,15 @@ impl NodeState {
     }
 
     /// Takes note of what the state machine's latest job has found, and returns its versions.
-    pub(super) fn read_versions(&mut self, applier: &Applier) -> Versions {
+    pub(super) fn read_versions(&mut self) -> Versions {
+        let applier = self.apply.applier.as_ref().expect("no job is running");
         let (state, mut service) = (applier.state_version(), 1);
         if let Some(watch) = &applier.watch {
             self.measures.counts.commands_skipped = watch.skipped;
             let is_sealed = self.typed.check.is_some() && state >= StateVersion::SEALED;
-            self.typed.replaces_old_data = is_sealed && watch.has_old_data;
+            if is_sealed && watch.has_old_data {
+                self.typed.old_data_until = self.raft.applied();
+            }
             service = watch.service_version;
         }
         Versions { state, service }
@@ -111,7 +112,8 @@ impl NodeState {
                 Some(true) => Placement::AfterSeals,
             }
         };
-        let is_placed = check.place(payload, placement, &|| raft.common_service_version(now));
+        let common = |oldest| raft.common_service_version(now, oldest);
+        let is_placed = check.place(payload, placement, &common);
         is_placed.then_some(()).ok_or(ProposeError::Busy)
     }
 
@@ -127,7 +129,12 @@ impl NodeState {
     pub fn replaces_old_data(&self) -> bool {
         // A joining node can take no snapshot before it has applied its first membership.
         let head = || self.raft.snapshot_head(self.raft.applied());
-        self.typed.replaces_old_data && head().is_some_and(|(_, _, members)| !members.is_empty())
+        let covered = self
+            .raft
+            .snapshot()
+            .map_or(0, |snapshot| snapshot.last.index);
+        covered < self.typed.old_data_until
+            && head().is_some_and(|(_, _, members)| !members.is_empty())
     }
 
     /// The versions for the status. `None` until the node has restored its snapshot.

@@ -39,9 +39,15 @@ pub trait Checker: Send + Sync {
     /// attempt may have run under another leader, and a delayed duplicate may reach a later one.
     fn admit(&self, payload: &mut Payload);
 
-    /// Adapts the result of `admit` to its `placement`, under the lock. `common` returns the latest
-    /// version that all members have. Returns false if the leader must not append the payload yet.
-    fn place(&self, payload: &mut Payload, placement: Placement, common: &dyn Fn() -> u16) -> bool;
+    /// Adapts the result of `admit` to its `placement`, under the lock. `common` takes this
+    /// program's oldest version, and returns the latest one that all members have. Returns false if
+    /// the leader must not append the payload yet.
+    fn place(
+        &self,
+        payload: &mut Payload,
+        placement: Placement,
+        common: &dyn Fn(u16) -> u16,
+    ) -> bool;
 
     /// Whether a node with this program may stop at an entry, because a version that it has cannot
     /// decode a command that a leader has accepted for that version.

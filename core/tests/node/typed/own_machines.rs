@@ -140,6 +140,26 @@ fn otherwise_it_stops_at_its_first_command() {
 }
 
 #[test]
+fn so_does_one_that_decodes_its_commands_itself() {
+    struct Decodes;
+    impl StateMachine for Decodes {
+        fn apply(&mut self, _: Applied, command: &[u8]) -> Bytes {
+            format!("{:?}", typed::decode_command::<first::Order>(command)).into()
+        }
+        fn snapshot(&mut self) -> Bytes {
+            Bytes::new()
+        }
+        fn restore(&mut self, _: &[u8]) -> Result<(), RestoreError> {
+            Ok(())
+        }
+    }
+    let node = start(MemoryStorage::new(), Decodes).unwrap();
+    let proposal = node.propose_typed(&first::Order::Pay(1)).unwrap();
+    let why = proposal.wait().unwrap_err().to_string();
+    assert!(why.contains("must implement `command_check`"), "{why}");
+}
+
+#[test]
 fn an_on_disk_state_machine_is_protected_like_a_typed_one() {
     let (storage, database) = (SharedStorage::default(), Database::default());
     let node = start(storage.clone(), on_disk::<first::Order>(&database)).unwrap();

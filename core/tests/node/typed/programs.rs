@@ -104,9 +104,14 @@ pub fn write_earlier_log(storage: &mut dyn Storage, members: u64, commands: &[Ve
     let commands = commands
         .iter()
         .map(|it| Payload::Command(it.clone().into()));
+    let payloads = [Payload::Noop].into_iter().chain(commands);
+    write_log(storage, members, payloads.collect());
+}
+
+/// Fills `storage` with these entries of term 1.
+pub fn write_log(storage: &mut dyn Storage, members: u64, payloads: Vec<Payload>) {
     let (term, time) = (Term(1), Time::ZERO);
-    let entries = [Payload::Noop].into_iter().chain(commands);
-    let entries = entries.map(|payload| Entry {
+    let entries = payloads.into_iter().map(|payload| Entry {
         term,
         time,
         payload,

@@ -5,12 +5,15 @@ use std::sync::{Mutex, OnceLock};
 
 use biglock::raft::{Body, StateVersion};
 use biglock::typed::{self, State, Typed, TypedError};
-use biglock::{Applied, MemoryStorage, NodeId, Outside, Payload, ProposeError, codec};
+use biglock::{
+    Applied, MemoryStorage, NodeId, Outside, Payload, ProposeError, StateMachine, codec,
+};
 use biglock_doubles::SharedStorage;
 use serde::{Deserialize, Serialize};
 
 use super::programs::{
     alone, assert_stops, first, first_and_second, only, second, text, third, write_earlier_log,
+    write_log,
 };
 use crate::harness::{Bench, TIMEOUT, assembled_leader, matched};
 
@@ -87,6 +90,32 @@ fn a_new_cluster_starts_with_the_latest_version() {
             .unwrap();
         assert_eq!(text(&node), lines);
     }
+}
+
+/// The initial states of the two programs differ.
+#[test]
+fn a_node_stops_in_a_cluster_that_began_with_another_version() {
+    for [founder, other] in [[only(), first_and_second()], [first_and_second(), only()]] {
+        let mut storage = SharedStorage::default();
+        let check = founder.command_check().unwrap();
+        let upgrade = Payload::Command(check.first_command().unwrap());
+        let entries = [Payload::StateVersion(StateVersion::LATEST), upgrade];
+        write_log(&mut storage, 1, entries.into());
+        assert_stops(storage, other, "the cluster began with version");
+    }
+}
+
+#[test]
+fn a_snapshot_outside_the_node_does_not_upgrade_its_state() {
+    let node = alone(used_storage(), first_and_second()).unwrap();
+    let mut copy = only::<second::Journal>();
+    copy.restore(&node.state().clone().snapshot()).unwrap();
+    assert_eq!(copy.read(|copy| copy.0.join(", ")), "Pay(1)@1, to 2");
+    node.propose(&second::Order::Pay(2))
+        .unwrap()
+        .wait()
+        .unwrap();
+    assert_eq!(text(&node), "Pay(1)@1, Pay(2)@1, to 2");
 }
 
 /// Lets `member` answer the version query of the leader in `term`.

@@ -111,8 +111,7 @@ impl Raft {
     /// its predecessors, which shows that its program can read them.
     pub fn raise_state_version(&mut self, at: StepContext) {
         let is_ready = |id| self.versions_of(id, at.now).state >= StateVersion::LATEST;
-        let leading = self.role.leading();
-        if leading.is_some_and(|leading| self.applied >= leading.noop_index)
+        if self.has_applied_earlier_terms()
             && self.could_upgrade()
             && self.peers().all(is_ready)
             && self.appends_at_latest_version() == Some(false)
@@ -143,8 +142,14 @@ impl Raft {
         has_latest
     }
 
-    /// The latest version of the service that this leader and all its members have.
-    pub fn common_service_version(&self, now: Time) -> u16 {
+    /// The latest version of the service that this leader and all its members have. `oldest` is the
+    /// first version that its program has.
+    pub fn common_service_version(&self, now: Time, oldest: u16) -> u16 {
+        // A program without the version in force may be about to stop at an earlier entry.
+        let in_force = self.ext.upgrades.applied.service;
+        if in_force < oldest && !self.has_applied_earlier_terms() {
+            return in_force;
+        }
         let confirmed = self.peers().map(|id| self.versions_of(id, now).service);
         confirmed.fold(self.supported().service, u16::min)
     }
@@ -168,6 +173,12 @@ impl Raft {
             state: StateVersion::LATEST,
             service: self.ext.upgrades.offered_service.unwrap_or(1),
         }
+    }
+
+    /// Whether this node leads, and has applied the entries of all its predecessors.
+    fn has_applied_earlier_terms(&self) -> bool {
+        let leading = self.role.leading();
+        leading.is_some_and(|leading| self.applied >= leading.noop_index)
     }
 
     /// Whether this node offers a version that its applied state lacks.
