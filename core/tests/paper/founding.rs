@@ -81,6 +81,15 @@ fn a_founder_with_another_list_refuses_and_says_why() {
     }
 }
 
+#[test]
+fn only_a_founder_that_has_voted_reports_its_directory() {
+    for (disk, answers) in [(empty(), 0), (Stored::new(stored(&[1]).hard_state), 1)] {
+        let mut cluster = start(true, vec![(1, ALL, stored(&[1])), (2, ALL, disk)]);
+        let query = biglock::raft::Body::ReadIndex { read: u64::MAX - 1 };
+        assert_eq!(cluster.inject(2, 1, 1, query).len(), answers);
+    }
+}
+
 /// Server 1 has entry 2, which it committed with server 2. Server 3 lags, or has never stored an
 /// entry. Then server 2 loses its storage.
 #[test]
