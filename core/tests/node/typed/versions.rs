@@ -245,10 +245,10 @@ fn commands_run_while_a_read_converts_the_state() {
     GATE.get_or_init(|| Mutex::new((begun, released)));
     let state: Typed<Count> = only::<first::Journal>().followed_by();
     let node = alone(used_storage(), state.clone()).unwrap();
-    let reader = std::thread::spawn(move || state.read(|count| count.0));
+    let reader = std::thread::Builder::new().spawn(move || state.read(|count| count.0));
     has_begun.recv().unwrap();
     node.propose(&first::Order::Pay(2)).unwrap().wait().unwrap();
     drop(release);
-    assert_eq!(reader.join().unwrap(), 1);
+    assert_eq!(reader.unwrap().join().unwrap(), 1);
     assert_eq!(node.read(|count| count.0).unwrap(), 2);
 }
