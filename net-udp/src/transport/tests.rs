@@ -14,7 +14,8 @@ use crate::socket::Socket;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn bind(listen: &str) -> UdpTransport {
-    let config = UdpConfig::new(NodeId(1), 1, listen.parse().unwrap());
+    let mut config = UdpConfig::new(NodeId(1), 1, listen.parse().unwrap());
+    config.insecure = true;
     UdpTransport::bind(config).unwrap()
 }
 
@@ -119,4 +120,24 @@ fn a_panic_under_the_lock_of_the_transport_stops_the_node() {
     assert!(failed.is_err());
     let waited = node.wait_for_leader(TIMEOUT);
     assert!(matches!(waited, Err(biglock::WaitError::Stopped(_))));
+}
+
+#[test]
+fn only_loopback_needs_neither_keys_nor_insecure() {
+    let bind = |listen: &str, has_keys: bool, insecure| {
+        let mut config = UdpConfig::new(NodeId(1), 1, listen.parse().unwrap());
+        let keys = has_keys.then(|| crate::Keys::new(["ab".repeat(32)]).unwrap());
+        (config.keys, config.insecure) = (keys, insecure);
+        UdpTransport::bind(config).map_err(|why| why.to_string())
+    };
+    for listen in ["0.0.0.0:0", "[::]:0"] {
+        let why = bind(listen, false, false).expect_err("a refusal");
+        assert!(
+            why.contains("--key-file") && why.contains("--insecure"),
+            "{why}"
+        );
+    }
+    bind("127.0.0.1:0", false, false).unwrap();
+    bind("0.0.0.0:0", true, false).unwrap();
+    bind("0.0.0.0:0", false, true).unwrap();
 }

@@ -14,6 +14,7 @@ const KEY: &str = "0123456789abcdef0123456789abcdef";
 
 fn bind(id: u64, listen: &str, keys: Option<&Keys>) -> UdpTransport {
     let mut config = UdpConfig::new(NodeId(id), CLUSTER, listen.parse().unwrap());
+    config.insecure = true;
     config.keys = keys.cloned();
     UdpTransport::bind(config).unwrap()
 }

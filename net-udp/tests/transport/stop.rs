@@ -27,6 +27,7 @@ static PEER: LazyLock<UdpSocket> = LazyLock::new(socket);
 
 fn bind(listen: &str) -> UdpTransport {
     let mut config = UdpConfig::new(NodeId(1), CLUSTER, listen.parse().unwrap());
+    config.insecure = true;
     let peer = PEER.local_addr().unwrap();
     config.peers = BTreeMap::from([(NodeId(2), peer)]);
     UdpTransport::bind(config).unwrap()

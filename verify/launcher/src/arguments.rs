@@ -27,3 +27,16 @@ pub fn address_list(nodes: impl IntoIterator<Item = (impl Display, impl Display)
     let named = nodes.into_iter().map(|(id, at)| format!("{id}={at}"));
     Vec::from_iter(named).join(",")
 }
+
+/// The flag with which a node of `program` may listen on a network without keys. Needed by 0.3.16:
+/// that release has no such flag.
+///
+/// # Errors
+/// If `program` cannot be run.
+pub fn insecure_flag(program: &Path) -> std::io::Result<Option<&'static str>> {
+    let help = crate::output(std::process::Command::new(program).args(["node", "--help"]))?;
+    let flag = "--insecure";
+    Ok(String::from_utf8_lossy(&help.stdout)
+        .contains(flag)
+        .then_some(flag))
+}

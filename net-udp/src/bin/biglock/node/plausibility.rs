@@ -36,12 +36,6 @@ pub fn check(settings: &Settings, is_first_start: bool) -> anyhow::Result<Vec<St
              {other}: listen on an address in the network of the other nodes"
         ));
     }
-    if settings.keys.is_none() && !listen.ip().is_loopback() {
-        warnings.push(format!(
-            "this node listens on {listen} without `key-file`: any process that can send to it can \
-             change the data"
-        ));
-    }
     if let Some(file) = settings.key_file.as_deref().filter(|file| is_shared(file)) {
         let file = file.display();
         warnings.push(format!(
@@ -173,7 +167,6 @@ mod tests {
         let far = "2=192.0.2.1:7";
         assert_eq!(warnings("127.0.0.1:7", "2=127.0.0.1:8", 300), [""; 0]);
         for (warnings, words) in [
-            (warnings("0.0.0.0:7", far, 300), "without `key-file`"),
             (
                 warnings("127.0.0.1:0", "2=127.0.0.1:8", 300),
                 "after each start",
