@@ -1,5 +1,6 @@
 //! The entries that a reader of the log finds while the storage writes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use biglock::raft::{AppendResult, Conflict};
@@ -97,21 +98,33 @@ fn it_keeps_the_covered_entries_that_a_follower_needs() {
             }
         }
     }
-    let oldest_segment = || {
+    let segments = || {
         let files = std::fs::read_dir(folder.path()).unwrap();
         let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-        names.filter(|name| name.starts_with("log-")).min()
+        BTreeSet::from_iter(names.filter(|name| name.starts_with("log-")))
     };
-    let before = oldest_segment();
+    // A new segment begins only once a background thread has prepared its file.
+    let (newest, mut last) = (segments().pop_last(), 400);
+    while segments().pop_last() == newest {
+        assert!(last < 20_000, "no new segment begins");
+        write(
+            &mut storage,
+            &now(1).with_log(last + 1, commands(1, 1, 20_000)),
+        );
+        last += 1;
+    }
     write(
         &mut storage,
-        &now(1).with_snapshot(snapshot(1, 400, "state")),
+        &now(1).with_snapshot(snapshot(1, last, "state")),
     );
-    reader.entries(400, 400, 9).unwrap_err();
+    reader.entries(last, last, 9).unwrap_err();
     vote(&mut storage, state(2, None));
     // Waits until the old files are deleted.
     drop(storage);
-    assert!(oldest_segment() > before, "the old segments are deleted");
+    assert!(
+        segments().pop_first() > newest,
+        "the old segments are deleted"
+    );
 }
 
 /// A node may keep its reader and its snapshot store after its storage was dropped.
