@@ -1,4 +1,4 @@
-//! Measures the cost of message authentication, by running elections and commits over UDP
+//! Measures the cost of encryption, by running elections and small and large commits over UDP
 //! alternately with and without a shared key.
 
 use std::path::Path;
@@ -16,8 +16,14 @@ use biglock_benches::{has_flag, sample_count};
 const WIRES: [Wire; 2] = [Wire::Udp, Wire::UdpWithKey];
 const NODES: usize = 3;
 
-/// The number of commands per sample. The clusters with and without a key take samples alternately.
-const COMMITS: u64 = 200;
+/// Each row's name, command size, commands per sample and pace. The clusters with and without a key
+/// take samples alternately.
+const COMMITS: [(&str, usize, u32, Pace); 4] = [
+    ("16 B, one at a time", 16, 200, Pace::Window(1)),
+    ("16 B, 64 in flight", 16, 200, Pace::Window(64)),
+    ("100 kB, one at a time", 100_000, 8, Pace::Window(1)),
+    ("100 kB, 8 in flight", 100_000, 16, Pace::Window(8)),
+];
 
 fn main() {
     if has_flag("--list") {
@@ -46,14 +52,15 @@ fn main() {
         let (nodes, store) = (NODES, Store::Memory);
         CommitCluster::start(Kind { nodes, wire, store }, scratch)
     });
-    for (name, pace) in [
-        ("commit, one at a time", Pace::Window(1)),
-        ("commit, 64 in flight", Pace::Window(64)),
-    ] {
+    for (name, size, count, pace) in COMMITS {
+        let command = vec![7; size].into();
         let mut times = [const { Vec::new() }; 2];
         for _ in 0..turns.div_ceil(10) {
             for (cluster, times) in clusters.iter().zip(&mut times) {
-                add(times, cluster.commit(COMMITS, pace) / COMMITS as u32);
+                add(
+                    times,
+                    cluster.commit_copies(&command, count.into(), pace) / count,
+                );
             }
         }
         print(&table, name, &times);

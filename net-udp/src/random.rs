@@ -8,5 +8,10 @@ pub(crate) fn number() -> io::Result<u64> {
     getrandom::u64().map_err(io::Error::other)
 }
 
+/// A salt for the derivation of keys, made of two results of `number`.
+pub(crate) fn salt(number: impl Fn() -> io::Result<u64>) -> io::Result<u128> {
+    Ok(u128::from(number()?) << 64 | u128::from(number()?))
+}
+
 #[cfg(test)]
 mod tests;

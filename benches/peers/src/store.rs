@@ -39,7 +39,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 #[derive(Parser)]
 #[command(bin_name = "cargo bench --bench store --")]
 struct Arguments {
-    /// OPERATION[/BYTES[/CLIENTS[/keys]]], such as `get` or `put/256/16` [default: all]
+    /// OPERATION[/BYTES[/CLIENTS]], such as `get` or `put/256/16` [default: all]
     rows: Vec<String>,
     /// The `biglock` binary to measure [default: a release build of this checkout]
     #[arg(long, value_name = "FILE")]

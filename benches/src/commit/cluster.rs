@@ -83,8 +83,12 @@ impl CommitCluster {
     /// If a command fails. No node is stopped here, so the cause is a bug, or a machine that
     /// stalled for longer than the election timeout.
     pub fn commit(&self, commands: u64, pace: Pace) -> Duration {
+        self.commit_copies(&Bytes::from_static(&[7; COMMAND]), commands, pace)
+    }
+
+    /// Like [`commit`](CommitCluster::commit), for a command of any size.
+    pub fn commit_copies(&self, command: &Bytes, commands: u64, pace: Pace) -> Duration {
         let node = self.leader();
-        let command = Bytes::from_static(&[7; COMMAND]);
         let begin = now();
         let mut left = commands;
         match pace {

@@ -1,27 +1,35 @@
-//! Wraps a datagram in an authentication *envelope*: a header with replay protection before the
-//! payload, and a keyed hash (MAC) after it. A wrapped datagram is called *sealed*.
+//! Wraps a datagram in an *envelope*: a header with replay protection before the payload, and an
+//! authentication tag after it. A wrapped datagram is called *sealed*.
+//!
+//! An *encrypted* envelope carries a payload. A *signed* envelope has only a keyed hash (MAC). It
+//! carries ticket requests and ticket replies, and the payloads to and from release 0.3.16.
 
-use std::borrow::Cow;
 use std::cell::Cell;
 use std::io;
 
 use biglock::node::MIN_PAYLOAD;
 use bytes::{Buf, BufMut};
 
-use super::keys::{HASH, Keys};
+use super::cipher;
+use super::keys::{HASH, KeyRing};
 use super::tickets::{Admission, Header, Kind, Ticket};
 use crate::codec::{MAX_DATAGRAM, STATUS_DATAGRAM, is_status_request, max_payload};
 
-/// The first byte of an authenticated datagram. Plain datagrams have their format version in this
-/// position. No version has this value, so a node without keys drops authenticated datagrams.
-const SEALED: u8 = 130;
+/// The first byte of a signed and of an encrypted envelope. Plain datagrams have their format
+/// version in this position. No version has these values, so a node without keys drops both.
+const SIGNED: u8 = 130;
+const ENCRYPTED: u8 = 131;
 
-/// The size of the envelope's header: the `SEALED` byte, the kind, two tickets and a sequence
-/// number.
+/// The size of the header: the first byte, the kind, two tickets and a sequence number.
 const HEADER_LEN: usize = 1 + 1 + 12 + 12 + 8;
 
-/// The number of bytes that authentication adds to a datagram.
+/// The size of the sender's salt, which follows the header of an encrypted envelope.
+const SALT_LEN: usize = size_of::<u128>();
+
+/// The number of bytes that an envelope adds to a datagram. It is the same for both envelopes, so
+/// payload sizes do not depend on the receiver.
 pub(crate) const OVERHEAD: usize = HEADER_LEN + HASH;
+const _: () = assert!(HEADER_LEN + SALT_LEN + cipher::TAG == OVERHEAD);
 
 /// The filler payload of a datagram that only requests or renews a ticket. It is as large as the
 /// payload of a ticket reply, so a request with a forged source address gains no amplification.
@@ -30,7 +38,7 @@ const FILLER: [u8; 8] = [0; 8];
 /// Why a datagram was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// The MAC is missing or wrong: the sender has none of our keys, or the datagram was altered.
+    /// The tag is missing or wrong: the sender has none of our keys, or the datagram was altered.
     Unauthenticated,
     /// The datagram may be a replay: its sequence number is a duplicate or too old, or its ticket
     /// has expired or was issued by another process.
@@ -43,28 +51,24 @@ thread_local! {
 }
 
 impl Admission {
-    /// Unwraps a received datagram and returns its payload, or `None` if the datagram only
-    /// requested or delivered a ticket. If the peer needs a new ticket from us, this first passes a
-    /// ticket reply to `send`.
-    pub(crate) fn open<'b>(
+    /// Returns the payload of a received datagram, or `None` if the datagram only requested or
+    /// delivered a ticket. If the peer needs a new ticket from us, this first passes a ticket reply
+    /// to `send`.
+    pub(crate) fn finish<'b>(
         &self,
-        keys: &Keys,
-        header: Header,
-        sealed: &'b [u8],
+        keys: &KeyRing,
+        header: &Header,
+        payload: &'b [u8],
         send: impl FnOnce(&[u8]) -> io::Result<()>,
-    ) -> Result<Option<Cow<'b, [u8]>>, Refused> {
+    ) -> Result<Option<&'b [u8]>, Refused> {
         if let Some((answer, number)) = self.answer {
             // A failed send is like packet loss: the peer will retry, and get another reply.
             let _ = seal(keys, answer, &number.to_be_bytes(), send);
         }
-        let content = &sealed[HEADER_LEN..sealed.len() - HASH];
         if self.refused {
             return Err(Refused::Replayed);
         }
-        if header.kind != Kind::Datagram || content == FILLER {
-            return Ok(None);
-        }
-        Ok(Some(with_padding(content)))
+        Ok((header.kind == Kind::Datagram && payload != FILLER).then_some(payload))
     }
 }
 
@@ -79,10 +83,13 @@ pub(crate) fn is_max_datagram(has_keys: bool, length: usize) -> bool {
     length <= MAX_DATAGRAM && max_payload(room(has_keys, length)) >= MIN_PAYLOAD
 }
 
-/// Wraps `datagram` in the header and the MAC, and passes the result to `send`. If the header is
-/// for a ticket request (`Kind::Question`), filler is sent instead of `datagram`.
+/// Wraps `datagram` in an envelope, and passes the result to `send`. If the header is for a ticket
+/// request (`Kind::Question`), filler is sent instead of `datagram`.
+///
+/// **Never seal twice with one header,** because its sequence number is the nonce. A retransmission
+/// gets a new header from `Tickets`.
 pub(crate) fn seal<R>(
-    keys: &Keys,
+    keys: &KeyRing,
     header: Header,
     datagram: &[u8],
     send: impl FnOnce(&[u8]) -> R,
@@ -96,52 +103,84 @@ pub(crate) fn seal<R>(
     // `BUFFER` has been destroyed.
     let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
     buffer.clear();
-    buffer.extend([SEALED, header.kind as u8]);
-    for ticket in [header.from, header.to] {
-        buffer.put_u64(ticket.process);
-        buffer.put_u32(ticket.period);
-    }
-    buffer.put_u64(header.number);
+    write_header(&mut buffer, &header);
+    let start = buffer.len();
     content.iter().for_each(|part| buffer.extend(*part));
-    let hash = keys.sign(&buffer);
-    buffer.extend(hash);
+    if let Some(salt) = header.salt {
+        let (header_bytes, payload) = buffer.split_at_mut(start);
+        let tag = cipher::encrypt(keys, (&header, salt), header_bytes, payload);
+        buffer.extend(tag);
+    } else {
+        buffer.extend(keys.sign(&buffer));
+    }
     let sent = send(&buffer);
     let _ = BUFFER.try_with(|kept| kept.set(buffer));
     sent
 }
 
-/// Whether the datagram has an authentication envelope. Does not verify the MAC.
+/// Whether the datagram has an envelope. Does not verify it.
 pub(crate) fn is_sealed(datagram: &[u8]) -> bool {
-    datagram.len() >= OVERHEAD && datagram[0] == SEALED
+    datagram.len() >= OVERHEAD && matches!(datagram[0], SIGNED | ENCRYPTED)
 }
 
-/// Verifies the MAC, and returns the envelope's header and payload.
-pub(crate) fn check<'b>(keys: &Keys, sealed: &'b [u8]) -> Result<(Header, &'b [u8]), Refused> {
-    let (signed, hash) = sealed
-        .split_last_chunk::<HASH>()
-        .filter(|_| is_sealed(sealed))
-        .ok_or(Refused::Unauthenticated)?;
-    if !keys.verify(signed, *hash) {
-        return Err(Refused::Unauthenticated);
+/// Verifies an envelope, appends its payload to `payloads`, and returns its header. Appends nothing
+/// if the envelope is invalid.
+pub(crate) fn open(
+    keys: &KeyRing,
+    sealed: &[u8],
+    payloads: &mut Vec<u8>,
+) -> Result<Header, Refused> {
+    let header = read_header(sealed).ok_or(Refused::Unauthenticated)?;
+    let start = payloads.len();
+    if let Some(salt) = header.salt {
+        let (header_bytes, encrypted) = sealed.split_at(HEADER_LEN + SALT_LEN);
+        if !cipher::decrypt(keys, (&header, salt), header_bytes, encrypted, payloads) {
+            return Err(Refused::Unauthenticated);
+        }
+    } else {
+        let parts = sealed.split_last_chunk::<HASH>();
+        let verified = parts.filter(|(signed, hash)| keys.verify(signed, **hash));
+        let (signed, _) = verified.ok_or(Refused::Unauthenticated)?;
+        payloads.extend(&signed[HEADER_LEN..]);
     }
-    let kind = match signed[1] {
-        0 => Kind::Datagram,
-        1 => Kind::Question,
-        2 => Kind::Answer,
-        _ => return Err(Refused::Unauthenticated),
+    restore_padding(payloads, start);
+    Ok(header)
+}
+
+fn write_header(buffer: &mut Vec<u8>, header: &Header) {
+    let first = header.salt.map_or(SIGNED, |_| ENCRYPTED);
+    buffer.extend([first, header.kind as u8]);
+    for ticket in [header.from, header.to] {
+        buffer.put_u64(ticket.process);
+        buffer.put_u32(ticket.period);
+    }
+    buffer.put_u64(header.number);
+    if let Some(salt) = header.salt {
+        buffer.put_u128(salt);
+    }
+}
+
+/// Decodes a header, which is not yet verified.
+fn read_header(sealed: &[u8]) -> Option<Header> {
+    let mut rest = Some(sealed).filter(|sealed| is_sealed(sealed))?;
+    let first = rest.get_u8();
+    let kind = match (first, rest.get_u8()) {
+        (_, 0) => Kind::Datagram,
+        (SIGNED, 1) => Kind::Question,
+        (SIGNED, 2) => Kind::Answer,
+        _ => return None,
     };
-    let mut rest = &signed[2..];
     let mut ticket = || Ticket {
         process: rest.get_u64(),
         period: rest.get_u32(),
     };
-    let header = Header {
+    Some(Header {
         kind,
         from: ticket(),
         to: ticket(),
         number: rest.get_u64(),
-    };
-    Ok((header, rest))
+        salt: (first == ENCRYPTED).then(|| rest.get_u128()),
+    })
 }
 
 /// Removes `OVERHEAD` bytes of padding from a status request, to make space for authentication. The
@@ -160,12 +199,12 @@ fn without_padding(datagram: &[u8]) -> [&[u8]; 2] {
     }
 }
 
-/// Restores the padding that `without_padding` removed from a status request. The request cannot
-/// grow in place, because another datagram may directly follow it in the receive buffer.
-fn with_padding(content: &[u8]) -> Cow<'_, [u8]> {
-    if content.len() != STATUS_DATAGRAM - OVERHEAD || !is_status_request(content) {
-        return content.into();
+/// Restores the padding that `without_padding` removed, if the last payload in `payloads`, which
+/// begins at `start`, is a status request.
+fn restore_padding(payloads: &mut Vec<u8>, start: usize) {
+    let payload = &payloads[start..];
+    if payload.len() == STATUS_DATAGRAM - OVERHEAD && is_status_request(payload) {
+        let last = payloads.len() - 1;
+        payloads.splice(last..last, [0; OVERHEAD]);
     }
-    let (start, last) = content.split_at(content.len() - 1);
-    [start, &[0; OVERHEAD], last].concat().into()
 }

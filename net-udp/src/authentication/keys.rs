@@ -3,6 +3,7 @@
 use std::fmt;
 use std::fs;
 use std::io;
+use std::mem::replace;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -24,12 +25,13 @@ const MIN_KEY: usize = 32;
 /// every key.
 const MAX_KEYS: usize = 8;
 
-/// The context string for BLAKE3 key derivation. It keeps the derived keys distinct from any other
-/// use of the same secret.
-const CONTEXT: &str = "biglock 2026-12-22 keyed hash of datagrams";
+/// The context strings for BLAKE3 key derivation. They keep the derived keys distinct from each
+/// other, and from any other use of the same secret.
+const MAC_CONTEXT: &str = "biglock 2026-12-22 keyed hash of datagrams";
+const ENCRYPTION_CONTEXT: &str = "biglock 2027-01-05 encryption of datagrams";
 
-/// The shared keys of a cluster. A socket with keys signs with the first one, accepts datagrams
-/// that were signed with any of them, and drops all others. Clones share the keys.
+/// The shared keys of a cluster. A socket with keys encrypts with the first one, accepts datagrams
+/// that were encrypted with any of them, and drops all others. Clones share the keys.
 ///
 /// The key file has one key per line, of at least 32 characters, such as the output of
 /// `openssl rand -hex 32`. Empty lines and lines that begin with `#` are ignored.
@@ -61,16 +63,27 @@ struct Shared {
 }
 
 struct Current {
-    keys: Derived,
+    keys: KeyRing,
+    /// Whether the latest reload found that other users can read or change the file.
+    is_exposed: bool,
     /// The latest reload error, kept to avoid logging the same error on every reload.
     last_error: LastError,
 }
 
-type Derived = Arc<[[u8; HASH]]>;
+/// The keys that were in use at one moment. There is at least one.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct KeyRing(Arc<[Derived]>);
+
+/// The two keys that are derived from one line of the key file.
+#[derive(PartialEq, Eq)]
+struct Derived {
+    mac: [u8; HASH],
+    encryption_root: [u8; HASH],
+}
 
 /// Validated keys, with warnings about likely mistakes in them.
 struct Checked {
-    keys: Derived,
+    keys: KeyRing,
     warnings: Vec<String>,
 }
 
@@ -93,6 +106,19 @@ pub enum KeyError {
         file: PathBuf,
         /// The I/O error.
         source: io::Error,
+    },
+    /// Other users of the machine can read or change the file.
+    #[error(
+        "other users can read or change the key file {file}, which has mode {mode:03o}: run \
+         `chmod 600 {file}`, or mount a container's secret with mode 0400 or 0440 (`defaultMode` \
+         in Kubernetes, `mode` in Docker)",
+        file = .file.display()
+    )]
+    Exposed {
+        /// The file.
+        file: PathBuf,
+        /// Its permission bits.
+        mode: u32,
     },
     /// There is no key.
     #[error(
@@ -152,8 +178,11 @@ impl Keys {
 
     fn of(file: Option<PathBuf>, checked: Checked) -> Keys {
         checked.log_warnings();
-        let (keys, last_error) = (checked.keys, LastError::default());
-        let current = Mutex::new(Current { keys, last_error });
+        let current = Mutex::new(Current {
+            keys: checked.keys,
+            is_exposed: false,
+            last_error: LastError::default(),
+        });
         Keys(Arc::new(Shared { file, current }))
     }
 
@@ -161,10 +190,13 @@ impl Keys {
     ///
     /// # Errors
     /// If the file is unreadable or larger than 1 MiB, has no keys or too many, or contains an
-    /// invalid key.
+    /// invalid key. On Unix, also if anyone but its owner can change it, or anyone outside its
+    /// group can read it.
     pub fn read(file: impl Into<PathBuf>) -> Result<Keys, KeyError> {
         let file = file.into();
         let checked = parse(&file, read_small_file(&file))?;
+        // Check the content first, so that nobody is told to run chmod on the wrong file.
+        check_mode(&file)?;
         Ok(Keys::of((!is_stream(&file)).then_some(file), checked))
     }
 
@@ -180,6 +212,9 @@ impl Keys {
 
     /// Reloads the key file, and returns whether the keys have changed. Does nothing if the keys
     /// came from [`Keys::new`] or from a pipe.
+    ///
+    /// If other users can now read or change the file, this logs a warning but loads the keys.
+    /// Refusing them would cut a running node off in the middle of a rotation.
     ///
     /// # Errors
     /// If the file has become invalid. The previous keys then remain in use.
@@ -205,7 +240,15 @@ impl Keys {
             return Ok(false);
         };
         let new = parse(file, read(file))?;
-        let former = std::mem::replace(&mut self.current().keys, new.keys.clone());
+        let exposure = check_mode(file).err();
+        let (former, was_exposed) = {
+            let mut current = self.current();
+            let former = replace(&mut current.keys, new.keys.clone());
+            (former, replace(&mut current.is_exposed, exposure.is_some()))
+        };
+        if let Some(exposure) = exposure.filter(|_| !was_exposed) {
+            tracing::warn!("{exposure}; until then, a restart will fail");
+        }
         let has_changed = former != new.keys;
         if has_changed {
             new.log_warnings();
@@ -232,19 +275,32 @@ impl Keys {
         current.unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The keys that are in use now.
+    pub(crate) fn ring(&self) -> KeyRing {
+        self.current().keys.clone()
+    }
+}
+
+impl KeyRing {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The key from which the AES keys are derived, for the cluster's key at `position`.
+    pub(super) fn encryption_root(&self, position: usize) -> [u8; HASH] {
+        self.0[position].encryption_root
+    }
+
     /// The hash of `bytes` with the first key.
     pub(super) fn sign(&self, bytes: &[u8]) -> [u8; HASH] {
-        let first = self.current().keys.first().copied().unwrap_or_default();
-        *blake3::keyed_hash(&first, bytes).as_bytes()
+        *blake3::keyed_hash(&self.0[0].mac, bytes).as_bytes()
     }
 
     /// Whether `hash` is the keyed hash of `bytes` under any of the keys. Hashes are compared in
     /// constant time.
     pub(super) fn verify(&self, bytes: &[u8], hash: [u8; HASH]) -> bool {
         let hash = blake3::Hash::from_bytes(hash);
-        let keys = self.current().keys.clone();
-        keys.iter()
-            .any(|key| blake3::keyed_hash(key, bytes) == hash)
+        (self.0.iter()).any(|key| blake3::keyed_hash(&key.mac, bytes) == hash)
     }
 }
 
@@ -263,6 +319,25 @@ fn is_stream(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|found| !found.is_file())
 }
 
+/// Fails if the group can change a regular file, or if all other users can read or change it.
+#[cfg(unix)]
+fn check_mode(file: &Path) -> Result<(), KeyError> {
+    use std::os::unix::fs::MetadataExt;
+    match fs::metadata(file) {
+        Ok(found) if found.is_file() && found.mode() & 0o026 != 0 => Err(KeyError::Exposed {
+            file: file.into(),
+            mode: found.mode() & 0o777,
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Assumes that the file is private, because the standard library cannot read Windows ACLs.
+#[cfg(not(unix))]
+fn check_mode(_: &Path) -> Result<(), KeyError> {
+    Ok(())
+}
+
 fn parse(file: &Path, text: io::Result<Vec<u8>>) -> Result<Checked, KeyError> {
     let text = text.map_err(|source| KeyError::Unreadable {
         file: file.into(),
@@ -276,7 +351,7 @@ fn parse(file: &Path, text: io::Result<Vec<u8>>) -> Result<Checked, KeyError> {
     derive(&file.display().to_string(), &lines.collect::<Vec<_>>())
 }
 
-/// Derives a key of fixed length from each secret.
+/// Derives keys of fixed length from each secret.
 fn derive(place: &str, secrets: &[&[u8]]) -> Result<Checked, KeyError> {
     let (place, count) = (place.to_string(), secrets.len());
     match count {
@@ -300,84 +375,13 @@ fn derive(place: &str, secrets: &[&[u8]]) -> Result<Checked, KeyError> {
         let mistakes = likely_mistakes(&String::from_utf8_lossy(secret));
         warnings.extend(mistakes.map(|mistake| format!("{place}: key {number} {mistake}")));
     }
-    let derive = |secret: &&[u8]| blake3::derive_key(CONTEXT, secret);
-    let keys = secrets.iter().map(derive).collect();
+    let derive = |secret: &&[u8]| Derived {
+        mac: blake3::derive_key(MAC_CONTEXT, secret),
+        encryption_root: blake3::derive_key(ENCRYPTION_CONTEXT, secret),
+    };
+    let keys = KeyRing(secrets.iter().map(derive).collect());
     Ok(Checked { keys, warnings })
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const OLD: &str = "0123456789abcdef0123456789abcdef";
-    const NEW: &str = "fedcba9876543210fedcba9876543210";
-
-    #[test]
-    fn a_file_that_cannot_be_used_is_refused_with_its_reason() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("keys");
-        let refused = |text: &[u8]| {
-            fs::write(&file, text).unwrap();
-            let error = Keys::read(&file).unwrap_err().to_string();
-            assert!(error.contains(file.to_str().unwrap()), "{error}");
-            error
-        };
-        assert!(refused(b"").contains("has no key"));
-        assert!(refused(b"\n # none yet\n").contains("has no key"));
-        assert!(refused(b"secret").contains("key 1 has 6 characters"));
-        let second = format!("{OLD}\nsecret\n");
-        assert!(refused(second.as_bytes()).contains("key 2 has 6 characters"));
-        assert!(!refused(second.as_bytes()).contains("secret"));
-        assert!(refused(&[7; 40]).contains("key 1 is not plain text"));
-        let utf16: Vec<u8> = OLD.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert!(refused(&utf16).contains("key 1 is not plain text"));
-        assert!(refused(format!("{OLD}\n").repeat(9).as_bytes()).contains("has 9 keys"));
-        let missing = Keys::read(folder.path().join("missing")).unwrap_err();
-        assert!(missing.to_string().starts_with("cannot read the key file"));
-    }
-
-    #[test]
-    fn keys_are_replaced_without_a_moment_in_which_nodes_refuse_each_other() {
-        let folder = tempfile::tempdir().unwrap();
-        let files = [1, 2].map(|node| folder.path().join(format!("keys-{node}")));
-        fs::write(&files[0], OLD).unwrap();
-        fs::write(&files[1], OLD).unwrap();
-        let nodes = [&files[0], &files[1]].map(|file| Keys::read(file).unwrap());
-        let understand_each_other = || {
-            let signed = nodes.iter().map(|keys| keys.sign(b"vote"));
-            let mut pairs = signed.flat_map(|hash| nodes.iter().map(move |keys| (keys, hash)));
-            pairs.all(|(keys, hash)| keys.verify(b"vote", hash))
-        };
-        let steps = [
-            format!("# old\r\n{OLD}\r\n\r\n{NEW}"),
-            format!("{NEW}\n{OLD}\n"),
-            NEW.into(),
-        ];
-        for step in steps {
-            for (file, keys) in files.iter().zip(&nodes) {
-                fs::write(file, &step).unwrap();
-                assert!(keys.reload().unwrap());
-                assert!(!keys.reload().unwrap());
-                assert!(understand_each_other());
-            }
-        }
-        assert!(
-            !Keys::new([OLD])
-                .unwrap()
-                .verify(b"vote", nodes[0].sign(b"vote"))
-        );
-
-        fs::write(&files[0], "").unwrap();
-        nodes[0].reload().unwrap_err();
-        assert!(
-            understand_each_other(),
-            "an invalid file must change nothing"
-        );
-    }
-
-    #[test]
-    fn the_debug_format_does_not_show_keys() {
-        let keys = Keys::new([OLD]).unwrap();
-        assert_eq!(format!("{keys:?}"), "Keys { file: None, .. }");
-    }
-}
+mod tests;

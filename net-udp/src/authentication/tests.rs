@@ -1,3 +1,5 @@
+mod network;
+
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ fn address(socket: &ClientSocket) -> SocketAddr {
     socket.plain.udp.local_addr().unwrap()
 }
 
-/// Receives one datagram with its hash.
+/// Receives one datagram with its envelope.
 fn sealed(socket: &ClientSocket) -> Vec<u8> {
     let mut buffer = vec![0; 2000];
     let (length, ..) = socket.plain.receive(&mut buffer, false).unwrap();
@@ -34,7 +36,8 @@ fn open(
     sealed: &[u8],
     from: &ClientSocket,
 ) -> Result<Option<Vec<u8>>, Refused> {
-    let opened = socket.open(sealed, address(from));
+    let payload = &mut Vec::new();
+    let opened = socket.open(sealed, address(from), payload);
     opened.map(|content| content.map(Vec::from))
 }
 
@@ -73,6 +76,26 @@ fn a_datagram_with_any_altered_byte_is_refused_and_then_still_valid() {
     assert_eq!(open(&mut a, &good, &b), Err(Refused::Replayed));
     // Sent back to where it came from.
     assert_eq!(open(&mut b, &good, &a), Err(Refused::Replayed));
+}
+
+/// Python's `cryptography` and `blake3` computed the expected bytes, by following `docs/formats.md`.
+#[test]
+fn the_encrypted_envelope_keeps_its_bytes() {
+    let ticket = |process, period| tickets::Ticket { process, period };
+    let header = tickets::Header {
+        kind: tickets::Kind::Datagram,
+        from: ticket(1, 2),
+        to: ticket(3, 4),
+        number: (1 << 63) + 5,
+        salt: Some(6),
+    };
+    let keys = Keys::new([KEY]).unwrap().ring();
+    let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
+    assert_eq!(
+        seal(&keys, header, b"vote", hex),
+        "83000000000000000001000000020000000000000003000000048000000000000005\
+         000000000000000000000000000000069beea57bc3b7a1d307976dc3e5ff429a17f3e272"
+    );
 }
 
 #[test]
@@ -115,7 +138,7 @@ fn a_socket_without_keys_sends_and_accepts_plain_datagrams() {
     a.send_to(b"plain", to).unwrap();
     let got = sealed(&b);
     assert_eq!(got, b"plain");
-    assert_eq!(b.open(&got, to), Ok(Some(got[..].into())));
+    assert_eq!(b.open(&got, to, &mut Vec::new()), Ok(Some(&got[..])));
 }
 
 /// A program may keep a client in a thread-local value, which closes its session at the end of the
@@ -135,9 +158,10 @@ fn a_thread_that_ends_still_encodes_seals_and_decodes() {
             from: Default::default(),
             to: Default::default(),
             number: 1,
+            salt: Some(1),
         };
         crate::socket::with_buffer(100, |datagram| {
-            seal(&Keys::new([KEY]).unwrap(), header, datagram, |_| ());
+            seal(&Keys::new([KEY]).unwrap().ring(), header, datagram, |_| ());
         });
         decode_shared::<Payload, 100>(&bytes.into()).unwrap()
     }

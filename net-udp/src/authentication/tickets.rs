@@ -4,14 +4,21 @@
 //! *period*. It accepts a datagram only if the datagram carries one of its recent tickets and a new
 //! sequence number. A sender that has no ticket requests one, and queues its datagram meanwhile.
 //!
+//! Release 0.3.16 cannot decrypt. Later releases *mark* each sequence number by setting its highest
+//! bit, so a socket knows from the first authenticated datagram which envelope its peer reads.
+//!
 //! The public items are exported through `internals`, for the model checks.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::time::Duration;
 
 use biglock::Time;
 use biglock::lock::opaque_debug;
+
+use super::replay_window::ReplayWindow;
+use crate::codec;
 
 /// A ticket is valid in the period in which it was issued, and in the next one.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -19,9 +26,11 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// How often a node sends fresh tickets to its peers, so that they always hold a valid ticket.
 pub(crate) const RENEW: Duration = Duration::from_secs(PERIOD.as_secs() / 2);
 
-/// The size of the anti-replay window. A datagram is refused if its sequence number is at least
-/// this far below the highest one received from its sender.
-const WINDOW: u64 = 2048;
+/// The bit of a sequence number which says that its sender can decrypt.
+const MARK: u64 = 1 << 63;
+
+/// How long a client sends to a silent peer before it asks whether that peer has been replaced.
+const SILENCE: Duration = Duration::from_millis(500);
 
 /// The limit on the number of remembered peer processes, and separately on peer addresses.
 const MAX_PEERS: usize = 8192;
@@ -69,6 +78,33 @@ pub struct Header {
     pub to: Ticket,
     /// The sequence number. A sender uses one counter for all its receivers.
     pub number: u64,
+    /// The sender's salt if the payload is encrypted, or `None` if it is only signed.
+    pub salt: Option<u128>,
+}
+
+impl Header {
+    /// Whether the sender can decrypt.
+    pub(crate) fn is_marked(&self) -> bool {
+        self.number & MARK != 0
+    }
+}
+
+/// Headers with consecutive sequence numbers, for datagrams to one peer.
+pub(crate) struct Headers {
+    first: Header,
+    offsets: Range<u64>,
+}
+
+impl Iterator for Headers {
+    type Item = Header;
+
+    fn next(&mut self) -> Option<Header> {
+        let number = self.first.number + self.offsets.next()?;
+        Some(Header {
+            number,
+            ..self.first
+        })
+    }
 }
 
 /// What the caller must do about a received datagram.
@@ -83,10 +119,14 @@ pub struct Admission {
 }
 
 /// The tickets of one socket and of its peers.
-#[derive(Default)]
 pub struct Tickets {
     /// The random ID of this socket.
     me: u64,
+    /// More random bits for the derivation of keys, so that two sockets with the same ID would
+    /// still have different keys.
+    salt: u128,
+    /// Whether datagrams between nodes are sent only if they can be encrypted.
+    requires_encryption: bool,
     /// An offset that is added to the number of the current one-minute period. Raising it acts like
     /// moving the clock forward, so the tickets that we have issued expire early.
     skipped: u32,
@@ -107,6 +147,10 @@ struct Process {
     /// The one-minute period, by our own clock, in which we last accepted a datagram from this
     /// peer. Used to decide when the peer can safely be forgotten.
     used: u32,
+    /// Whether the peer can decrypt. Needed by 0.3.16, which cannot.
+    is_marked: bool,
+    /// When [`Tickets::check_silent_peer`] began to wait for the peer's next datagram.
+    awaited_since: Option<Time>,
     arrived: ReplayWindow,
 }
 
@@ -126,13 +170,31 @@ struct QueuedDatagram {
 }
 
 impl Tickets {
-    /// Creates the state for a new socket. `random` becomes the socket's ID.
-    pub fn new(random: u64) -> Tickets {
+    /// Creates the state for a new socket. Both `id` and `salt` must be random, and never be used
+    /// again.
+    pub fn new(id: u64, salt: u128) -> Tickets {
         Tickets {
             // ID 0 is reserved: a ticket request uses it to mean "no ticket".
-            me: random.max(1),
-            ..Tickets::default()
+            me: id.max(1),
+            salt,
+            requires_encryption: false,
+            skipped: 0,
+            number: MARK,
+            processes: BTreeMap::new(),
+            routes: BTreeMap::new(),
         }
+    }
+
+    /// From now on, drops each datagram for a node that cannot decrypt. Once no member can run
+    /// 0.3.16 any more, such a peer at a member's address would be a downgrade attack.
+    pub(crate) fn require_encryption(&mut self) {
+        self.requires_encryption = true;
+    }
+
+    /// The addresses of the peers that cannot decrypt, and have sent a datagram within a minute.
+    pub(crate) fn unencrypted_peers(&self, now: Time) -> impl Iterator<Item = SocketAddr> {
+        let is_old = move |to: &SocketAddr| self.peer(now, *to).is_some_and(|(_, marked)| !marked);
+        self.routes.keys().copied().filter(is_old)
     }
 
     fn period(&self, now: Time) -> u32 {
@@ -148,21 +210,65 @@ impl Tickets {
             from: Ticket { process, period },
             to,
             number: self.number,
+            salt: None,
         }
+    }
+
+    /// Returns the valid ticket that we hold from the peer at `to`, and whether that peer can
+    /// decrypt.
+    fn peer(&self, now: Time, to: SocketAddr) -> Option<(Ticket, bool)> {
+        let process = self.routes.get(&to)?.process?;
+        let known = self.processes.get(&process)?;
+        let period = known.period;
+        (now < known.received + PERIOD).then_some((Ticket { process, period }, known.is_marked))
+    }
+
+    fn payload_header(&mut self, now: Time, (ticket, is_marked): (Ticket, bool)) -> Header {
+        Header {
+            salt: is_marked.then_some(self.salt),
+            ..self.header(now, Kind::Datagram, ticket)
+        }
+    }
+
+    /// Returns the headers for `count` datagrams to `to`, if that peer has given us a ticket and
+    /// can decrypt. Otherwise, call [`outgoing`](Tickets::outgoing) for each datagram.
+    pub(crate) fn reserve(&mut self, now: Time, to: SocketAddr, count: usize) -> Option<Headers> {
+        let peer = self.peer(now, to).filter(|(_, is_marked)| *is_marked)?;
+        let (first, offsets) = (self.payload_header(now, peer), 0..count as u64);
+        self.number += offsets.end.saturating_sub(1);
+        Some(Headers { first, offsets })
+    }
+
+    /// Returns the header of an extra ticket request, if the peer at `to` has been silent since
+    /// earlier calls. A client calls this before each send.
+    ///
+    /// Needed by 0.3.16: after a rollback, the node cannot read an encrypted datagram, and so does
+    /// not answer it with its new ticket. Other nodes get that ticket when the node starts.
+    pub(crate) fn check_silent_peer(&mut self, now: Time, to: SocketAddr) -> Option<Header> {
+        let known = self.processes.get_mut(&self.routes.get(&to)?.process?)?;
+        if !known.is_marked || now < *known.awaited_since.get_or_insert(now) + SILENCE {
+            return None;
+        }
+        known.awaited_since = Some(now);
+        Some(self.request_ticket(now, to, &[]))
     }
 
     /// Returns the header for sending `datagram` to `to`. If we hold no valid ticket from that
     /// peer, this queues the datagram and returns the header of a ticket request instead.
     pub fn outgoing(&mut self, now: Time, to: SocketAddr, datagram: &[u8]) -> Header {
-        let process = self.routes.get(&to).and_then(|route| route.process);
-        let ticket = process.and_then(|process| {
-            let known = self.processes.get(&process)?;
-            let period = known.period;
-            (now < known.received + PERIOD).then_some(Ticket { process, period })
-        });
-        if let Some(ticket) = ticket {
-            return self.header(now, Kind::Datagram, ticket);
+        match self.peer(now, to) {
+            // Ask again, because a node that can decrypt may have replaced that peer. Queue
+            // nothing, or each reply would cause another request.
+            Some((_, false)) if self.requires_encryption && codec::is_for_a_peer_node(datagram) => {
+                self.header(now, Kind::Question, Ticket::default())
+            }
+            Some(peer) => self.payload_header(now, peer),
+            None => self.request_ticket(now, to, datagram),
         }
+    }
+
+    /// Queues `datagram`, and returns the header of a ticket request.
+    fn request_ticket(&mut self, now: Time, to: SocketAddr, datagram: &[u8]) -> Header {
         let header = self.header(now, Kind::Question, Ticket::default());
         if self.routes.len() >= MAX_PEERS {
             self.routes.clear();
@@ -180,7 +286,7 @@ impl Tickets {
         header
     }
 
-    /// Handles a datagram whose hash is valid.
+    /// Handles a datagram whose envelope is valid.
     pub fn incoming(
         &mut self,
         now: Time,
@@ -210,20 +316,19 @@ impl Tickets {
             return Admission::refused();
         }
         let process = Some(header.from.process);
-        let mut found = vec![from];
         let answered = content
             .first_chunk()
             .filter(|_| header.kind == Kind::Answer);
         let answered = answered.map(|number| u64::from_be_bytes(*number));
-        if let Some(number) = answered {
-            // A host with several addresses may reply from a different one than we sent to. Find
-            // the original destination by the sequence number of our ticket request.
+        // A host with several addresses may reply from a different one than we sent to. Find the
+        // original destination by the sequence number of our ticket request.
+        let asked = answered.and_then(|number| {
             let has_asked = |route: &Route| route.waiting.iter().any(|it| it.request == number);
             let asked = self.routes.iter().find(|(_, route)| has_asked(route));
-            found.extend(asked.map(|(to, _)| *to).filter(|to| *to != from));
-        }
+            asked.map(|(to, _)| *to).filter(|to| *to != from)
+        });
         let mut admission = Admission::default();
-        for address in found {
+        for address in [from].into_iter().chain(asked) {
             let route = self.routes.entry(address).or_default();
             route.process = process;
             let waiting = route.waiting.drain(..);
@@ -239,7 +344,7 @@ impl Tickets {
     /// number is a duplicate, or too old to check.
     fn is_new(&mut self, now: Time, header: Header) -> bool {
         let Ticket { process, period } = header.from;
-        if !self.processes.contains_key(&process) {
+        if self.processes.len() >= MAX_PEERS && !self.processes.contains_key(&process) {
             self.make_room(now);
         }
         let used = self.period(now);
@@ -247,7 +352,9 @@ impl Tickets {
             period,
             received: now,
             used,
-            arrived: ReplayWindow::default(),
+            is_marked: header.is_marked(),
+            awaited_since: None,
+            arrived: ReplayWindow::new(),
         });
         if !known.arrived.add(header.number) {
             return false;
@@ -255,18 +362,15 @@ impl Tickets {
         if period >= known.period {
             (known.period, known.received) = (period, now);
         }
-        known.used = used;
+        (known.used, known.awaited_since) = (used, None);
         true
     }
 
-    /// Evicts peers if the table is full. Eviction forgets which sequence numbers a peer has used,
+    /// Evicts peers from the full table. Eviction forgets which sequence numbers a peer has used,
     /// so its datagrams could be replayed as long as their tickets are valid. We therefore evict
     /// only peers whose tickets have expired. If that frees no space, we invalidate all tickets
     /// that we have issued, and evict every peer.
     fn make_room(&mut self, now: Time) {
-        if self.processes.len() < MAX_PEERS {
-            return;
-        }
         let period = self.period(now);
         self.processes.retain(|_, known| known.used + 1 >= period);
         if self.processes.len() >= MAX_PEERS {
@@ -290,143 +394,5 @@ impl Admission {
     }
 }
 
-/// A sliding window that records which recent sequence numbers have arrived.
-#[derive(Default)]
-struct ReplayWindow {
-    highest: u64,
-    /// A ring buffer of bits, indexed by `sequence number % WINDOW`.
-    bits: [u64; (WINDOW / 64) as usize],
-}
-
-impl ReplayWindow {
-    /// Records a sequence number. Returns false if it is a duplicate, or older than the window.
-    fn add(&mut self, number: u64) -> bool {
-        let place = |number: u64| {
-            let bit = number % WINDOW;
-            ((bit / 64) as usize, 1 << (bit % 64))
-        };
-        if self.highest.saturating_sub(number) >= WINDOW {
-            return false;
-        }
-        if number > self.highest {
-            let first = (self.highest + 1).max(number.saturating_sub(WINDOW - 1));
-            for skipped in first..=number {
-                let (word, bit) = place(skipped);
-                self.bits[word] &= !bit;
-            }
-            self.highest = number;
-        }
-        let (word, bit) = place(number);
-        let new = self.bits[word] & bit == 0;
-        self.bits[word] |= bit;
-        new
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(port: u16) -> SocketAddr {
-        ([127, 0, 0, 1], port).into()
-    }
-
-    fn second(seconds: u64) -> Time {
-        Time::from_millis(1000 * seconds)
-    }
-
-    /// Passes a datagram from `a` to `b`, with the questions and answers before it. Returns its
-    /// header.
-    fn exchange(now: Time, a: &mut Tickets, b: &mut Tickets) -> Header {
-        let mut header = a.outgoing(now, at(2), b"x");
-        if header.kind == Kind::Question {
-            let admission = b.incoming(now, at(1), header, b"");
-            let (answer, number) = admission.answer.unwrap();
-            let admission = a.incoming(now, at(2), answer, &number.to_be_bytes());
-            assert_eq!(admission.waiting, [(b"x"[..].into(), at(2))]);
-            header = a.outgoing(now, at(2), b"x");
-        }
-        assert_eq!(header.kind, Kind::Datagram);
-        assert_eq!(b.incoming(now, at(1), header, b"x"), Admission::default());
-        header
-    }
-
-    #[test]
-    fn each_datagram_is_accepted_once_in_any_order() {
-        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
-        let now = second(0);
-        exchange(now, &mut a, &mut b);
-        let mut headers: Vec<Header> = (0..200).map(|_| a.outgoing(now, at(2), b"x")).collect();
-        fastrand::Rng::with_seed(7).shuffle(&mut headers);
-        for header in &headers {
-            assert_eq!(b.incoming(now, at(1), *header, b"x"), Admission::default());
-        }
-        for header in headers {
-            assert!(b.incoming(now, at(1), header, b"x").refused);
-        }
-    }
-
-    #[test]
-    fn a_ticket_expires_so_that_old_datagrams_are_refused_although_they_are_forgotten() {
-        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
-        let old = exchange(second(59), &mut a, &mut b);
-        exchange(second(60), &mut a, &mut b);
-        for time in [61, 119, 120, 1000] {
-            assert!(b.incoming(second(time), at(1), old, b"x").refused);
-        }
-        // Held back instead of replayed.
-        let late = a.outgoing(second(61), at(2), b"x");
-        assert!(b.incoming(second(300), at(1), late, b"x").refused);
-        exchange(second(300), &mut a, &mut b);
-    }
-
-    #[test]
-    fn datagrams_from_before_a_restart_of_either_side_are_refused() {
-        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
-        let old = exchange(second(1), &mut a, &mut b);
-        let mut new_a = Tickets::new(3);
-        exchange(second(2), &mut new_a, &mut b);
-        assert!(b.incoming(second(2), at(1), old, b"x").refused);
-
-        let mut new_b = Tickets::new(4);
-        let admission = new_b.incoming(second(3), at(1), old, b"x");
-        assert!(admission.refused);
-        // If the datagram was not a replay, this answer brings its sender the new ticket.
-        let (answer, number) = admission.answer.unwrap();
-        let number = number.to_be_bytes();
-        assert!(new_a.incoming(second(3), at(2), answer, &number).refused);
-        assert!(!a.incoming(second(3), at(2), answer, &number).refused);
-        exchange(second(3), &mut a, &mut new_b);
-        assert!(a.incoming(second(3), at(2), answer, &number).refused);
-    }
-
-    #[test]
-    fn a_replayed_question_changes_nothing() {
-        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
-        let question = a.outgoing(second(0), at(2), b"x");
-        for _ in 0..3 {
-            assert!(b.incoming(second(0), at(9), question, b"").answer.is_some());
-        }
-        assert_eq!((b.processes.len(), b.routes.len()), (0, 0));
-    }
-
-    #[test]
-    fn an_answer_from_another_address_of_the_host_counts() {
-        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
-        let question = a.outgoing(second(0), at(2), b"x");
-        let (answer, number) = b.incoming(second(0), at(1), question, b"").answer.unwrap();
-        let admission = a.incoming(second(0), at(7), answer, &number.to_be_bytes());
-        assert_eq!(admission.waiting, [(b"x"[..].into(), at(2))]);
-    }
-
-    #[test]
-    fn many_clients_neither_fill_the_memory_nor_permit_a_replay() {
-        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
-        let old = exchange(second(0), &mut a, &mut b);
-        for client in 0..MAX_PEERS as u64 + 10 {
-            exchange(second(0), &mut Tickets::new(100 + client), &mut b);
-        }
-        assert!(b.processes.len() <= MAX_PEERS);
-        assert!(b.incoming(second(0), at(1), old, b"x").refused);
-    }
-}
+mod tests;

@@ -17,7 +17,7 @@ use super::socket::AnySocket;
 use super::state::ClientState;
 use super::system::{ClientSystem, is_of_another_machine};
 use super::unread::Unread;
-use crate::authentication::Keys;
+use crate::authentication::{Keys, Tickets};
 use crate::codec::{AnyAsk, Outcome};
 
 /// The minimum read timeout to set on the socket.
@@ -38,13 +38,16 @@ pub(super) struct Requester {
 struct Io {
     socket: AnySocket,
     unread: Unread,
+    /// The decrypted payload of the latest datagram.
+    payload: Vec<u8>,
     names: HostNames,
 }
 
 impl Requester {
     pub(super) fn new(config: ClientConfig, system: ClientSystem) -> Requester {
         let (mut random, keys) = (Rng::with_seed(system.seed), config.keys.as_ref());
-        let socket = AnySocket::over(system.socket, system.clock, keys, random.u64(..));
+        let tickets = Tickets::new(random.u64(..), system.salt);
+        let socket = AnySocket::over(system.socket, system.clock, keys, tickets);
         let servers = Servers::new(&config, system.local, is_of_another_machine);
         let names = HostNames::new(&config, system.local, system.lookups);
         Requester {
@@ -52,6 +55,7 @@ impl Requester {
             io: Io {
                 socket,
                 unread: Unread::new(),
+                payload: Vec::new(),
                 names,
             },
             keys_read: Time::ZERO,
@@ -158,11 +162,16 @@ impl Io {
     /// Waits for a datagram. If it belongs to a fragmented message, also reads the datagrams that
     /// are already waiting in the socket, so that one ack covers them all.
     fn receive(&mut self, call: &mut Call<'_>, wait: Duration) -> Option<Burst> {
-        let Io { socket, unread, .. } = self;
+        let Io {
+            socket,
+            unread,
+            payload,
+            ..
+        } = self;
         let (datagram, from) = unread.next_or(|buffer| socket.receive(buffer, wait))?;
-        let datagram = socket.open(datagram, from).ok()??;
+        let datagram = socket.open(datagram, from, payload).ok()??;
         let now = socket.clock.now();
-        let mut burst = Burst::new(call.on_datagram(now, &datagram, from), from);
+        let mut burst = Burst::new(call.on_datagram(now, datagram, from), from);
         for _ in 0..UNTIL_ACK {
             if !burst.expects_more() {
                 break;
@@ -174,8 +183,8 @@ impl Io {
             let Some((datagram, from)) = next else {
                 break;
             };
-            if let Ok(Some(datagram)) = socket.open(datagram, from) {
-                burst.add(call.on_datagram(now, &datagram, from), from);
+            if let Ok(Some(datagram)) = socket.open(datagram, from, payload) {
+                burst.add(call.on_datagram(now, datagram, from), from);
             }
         }
         Some(burst)

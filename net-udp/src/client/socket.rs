@@ -1,6 +1,5 @@
 //! The socket of a client or of a status query. One thread uses it, so it needs no lock.
 
-use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,7 +14,7 @@ use crate::random;
 use crate::socket::batch::Batch;
 use crate::socket::{ClientDatagrams, ReceivedBatch, Socket, is_timeout, with_joiner};
 
-/// A socket that signs and verifies datagrams if authentication keys are configured.
+/// A socket that encrypts and authenticates datagrams if keys are configured.
 pub(crate) struct ClientSocket<S: ?Sized = Socket> {
     pub(crate) plain: Box<S>,
     pub(super) clock: Clock,
@@ -33,8 +32,8 @@ pub(super) type AnySocket = ClientSocket<dyn ClientDatagrams>;
 impl ClientSocket {
     pub(crate) fn bind(address: SocketAddr, keys: Option<&Keys>) -> io::Result<ClientSocket> {
         let plain = Box::new(Socket::bind(address)?);
-        let random = keys.map_or(Ok(0), |_| random::number())?;
-        Ok(ClientSocket::over(plain, Clock::monotonic(), keys, random))
+        let tickets = Tickets::new(random::number()?, random::salt(random::number)?);
+        Ok(ClientSocket::over(plain, Clock::monotonic(), keys, tickets))
     }
 
     /// A socket that accepts only datagrams from `to`, and reports an error if no process listens
@@ -59,18 +58,19 @@ impl ClientSocket {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(None),
             received => received?,
         };
-        let answer = self.open(&buffer[..length], from).ok().flatten();
-        Ok(answer.map(Cow::into_owned))
+        let payload = &mut Vec::new();
+        let answer = self.open(&buffer[..length], from, payload);
+        Ok(answer.ok().flatten().map(Vec::from))
     }
 }
 
 impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
-    pub(super) fn over(plain: Box<S>, clock: Clock, keys: Option<&Keys>, random: u64) -> Self {
+    pub(super) fn over(plain: Box<S>, clock: Clock, keys: Option<&Keys>, tickets: Tickets) -> Self {
         ClientSocket {
             plain,
             clock,
             keys: keys.cloned(),
-            tickets: Tickets::new(random),
+            tickets,
             is_connected: false,
             has_failed: false,
         }
@@ -94,6 +94,7 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
     /// Sends a datagram. With authentication, the datagram may be held back until the receiver has
     /// issued a ticket, the token that protects against replays.
     pub(crate) fn send(&mut self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
+        self.check_silent_peer(to);
         self.seal(datagram, to, |socket, bytes| socket.send_bytes(bytes, to))
     }
 
@@ -110,6 +111,7 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
 
     /// Sends the fragments of a large request in as few GSO batches as possible.
     fn send_parts(&mut self, cluster: u64, packets: Vec<Packet>, to: SocketAddr) {
+        self.check_silent_peer(to);
         with_joiner(|buffer, joiner| {
             for mut packet in packets {
                 let may_join = packet.may_join();
@@ -139,13 +141,22 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
         }
     }
 
+    /// Sends a ticket request if [`Tickets::check_silent_peer`] asks for one.
+    fn check_silent_peer(&mut self, to: SocketAddr) {
+        if let Some(keys) = &self.keys
+            && let Some(header) = self.tickets.check_silent_peer(self.clock.now(), to)
+        {
+            let _ = authentication::seal(&keys.ring(), header, &[], |it| self.send_bytes(it, to));
+        }
+    }
+
     fn seal<R>(
         &mut self,
         datagram: &[u8],
         to: SocketAddr,
         send: impl FnOnce(&mut Self, &[u8]) -> R,
     ) -> R {
-        let Some(keys) = self.keys.clone() else {
+        let Some(keys) = self.keys.as_ref().map(Keys::ring) else {
             return send(self, datagram);
         };
         let header = self.tickets.outgoing(self.clock.now(), to, datagram);
@@ -166,22 +177,23 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
         }
     }
 
-    /// Authenticates a received datagram if keys are configured, and returns its payload. Returns
-    /// `None` if the datagram only belongs to the handshake that exchanges anti-replay tickets.
+    /// Returns the payload of a received datagram. If keys are configured, decrypts it into
+    /// `payload`. Returns `None` if the datagram only belongs to the handshake that exchanges
+    /// anti-replay tickets.
     pub(crate) fn open<'b>(
         &mut self,
         datagram: &'b [u8],
         from: SocketAddr,
-    ) -> Result<Option<Cow<'b, [u8]>>, Refused> {
-        let Some(keys) = self.keys.clone() else {
-            return Ok(Some(datagram.into()));
+        payload: &'b mut Vec<u8>,
+    ) -> Result<Option<&'b [u8]>, Refused> {
+        let Some(keys) = self.keys.as_ref().map(Keys::ring) else {
+            return Ok(Some(datagram));
         };
-        let (header, content) = authentication::check(&keys, datagram)?;
-        let admission = self
-            .tickets
-            .incoming(self.clock.now(), from, header, content);
+        payload.clear();
+        let header = authentication::open(&keys, datagram, payload)?;
+        let admission = (self.tickets).incoming(self.clock.now(), from, header, payload);
         let answer = |sealed: &[u8]| self.send_bytes(sealed, from);
-        let content = admission.open(&keys, header, datagram, answer);
+        let content = admission.finish(&keys, &header, payload, answer);
         for (datagram, to) in &admission.waiting {
             let _ = self.send(datagram, *to);
         }

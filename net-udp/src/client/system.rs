@@ -26,8 +26,10 @@ pub struct ClientSystem {
     pub lookups: Box<dyn HostLookups>,
     /// The client's clock. A fake clock must advance while the socket or the resolver blocks.
     pub clock: Clock,
-    /// The seed for all of the client's random numbers.
+    /// The seed for the client's random numbers.
     pub seed: u64,
+    /// The random salt of the client's encryption keys.
+    pub salt: u128,
 }
 
 opaque_debug!(ClientSystem);
@@ -46,6 +48,7 @@ impl ClientSystem {
             lookups: Box::new(Resolver::new(NodeAddress::resolve)),
             clock: Clock::monotonic(),
             seed: random::number()?,
+            salt: random::salt(random::number)?,
         })
     }
 }

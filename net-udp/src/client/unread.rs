@@ -44,6 +44,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::authentication::Tickets;
     use crate::client::socket::ClientSocket;
     use crate::socket::Socket;
 
@@ -68,7 +69,7 @@ mod tests {
         let [mut sender, mut receiver] = [(); 2].map(|()| {
             let plain = Socket::bind(([127, 0, 0, 1], 0).into()).unwrap();
             let plain = Box::new(plain.with_offload(true));
-            ClientSocket::over(plain, biglock::Clock::monotonic(), None, 0)
+            ClientSocket::over(plain, biglock::Clock::monotonic(), None, Tickets::new(1, 0))
         });
         let (mut unread, to) = (Unread::new(), receiver.plain.udp.local_addr().unwrap());
         for count in [1, 130, 3] {

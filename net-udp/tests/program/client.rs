@@ -347,13 +347,9 @@ fn a_snapshot_needs_neither_a_majority_nor_node_ids_in_the_list() {
 #[test]
 fn nodes_and_commands_share_a_key_file() {
     let mut cluster = Cluster::reserve(2);
-    let path = |name: &str| cluster.folder.path().join(name);
-    let (good, other, short) = (path("keys"), path("other"), path("short"));
-    fs::write(&good, "# shared\n0123456789abcdef0123456789abcdef\n").expect("a file");
-    fs::write(&other, "fedcba9876543210fedcba9876543210\n").expect("a file");
-    fs::write(&short, "secret\n").expect("a file");
-    let [good, other, short] =
-        [good, other, short].map(|path| format!("--key-file={}", path.display()));
+    let good = cluster.key_file("keys", "# shared\n0123456789abcdef0123456789abcdef\n");
+    let other = cluster.key_file("other", "fedcba9876543210fedcba9876543210\n");
+    let short = cluster.key_file("short", "secret\n");
     for id in 1..=2 {
         let node = cluster.node(id, 2, &[&good]);
         cluster.nodes.push(node);

@@ -67,6 +67,15 @@ impl Cluster {
         self.folder.path().join(id.to_string())
     }
 
+    /// Writes a key file that only its owner can read, and returns the flag that names it.
+    pub fn key_file(&self, name: &str, text: &str) -> String {
+        let (folder, path) = (self.folder.path(), self.folder.path().join(name));
+        let file = tempfile::NamedTempFile::new_in(folder).expect("a file");
+        std::fs::write(&file, text).expect("a file");
+        file.persist(&path).expect("a file");
+        format!("--key-file={}", path.display())
+    }
+
     pub fn servers(&self, count: usize) -> String {
         address_list((1..).zip(&self.addresses[..count]))
     }

@@ -90,11 +90,7 @@ fn the_advice_of_the_last_good_node_brings_the_data_back() {
 #[test]
 fn a_peer_with_another_key_or_none_is_logged_once() {
     let cluster = Cluster::reserve(3);
-    let key = |name: &str| {
-        let path = cluster.folder.path().join(name);
-        fs::write(&path, name.repeat(32)).unwrap();
-        format!("--key-file={}", path.display())
-    };
+    let key = |name: &str| cluster.key_file(name, &name.repeat(32));
     let (right, wrong) = (key("a"), key("b"));
     let first = start(&cluster, 1, &[&right]);
     let from = |id: usize| cluster.addresses[id - 1].as_str();

@@ -21,6 +21,7 @@ mod lost_leader;
 mod members;
 mod metrics;
 mod missed_move;
+mod new_keys;
 mod node;
 mod pages;
 mod permissions;

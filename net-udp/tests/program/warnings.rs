@@ -1,8 +1,5 @@
 //! Warnings appear on standard error in every output mode, and leave standard output as it is.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-
 use biglock_launcher::Signal;
 use serde_json::Value;
 
@@ -12,12 +9,9 @@ use crate::process::{Program, biglock, run, status};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
-/// Writes a key with quotes to a file that other users can read. Returns the flag.
+/// Writes a key with quotes to a file. Returns the flag.
 fn doubtful_keys(cluster: &Cluster) -> String {
-    let file = cluster.folder.path().join("keys");
-    fs::write(&file, format!("\"{KEY}\"\n")).expect("a file");
-    fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).expect("a file");
-    format!("--key-file={}", file.display())
+    cluster.key_file("keys", &format!("\"{KEY}\"\n"))
 }
 
 #[test]
@@ -38,7 +32,6 @@ fn a_node_warns_with_events_and_with_a_filter_for_other_targets() {
             Program::start_node(command.arg(&keys))
         };
         let nodes = [1, 2].map(start);
-        let mut lines = nodes[1].error_lines_until(&["chmod 600"]);
         // A node that is removed before it knows its cluster reports that it is no member instead.
         registered(&cluster, 2);
         // The library warns of this while the node runs.
@@ -46,7 +39,7 @@ fn a_node_warns_with_events_and_with_a_filter_for_other_targets() {
         let remove = ["members", "remove", "2", "--force", "--timeout-ms=30000"];
         let removed = Program::start(biglock(&remove).args([&servers, &keys]));
         removed.ended().succeeded();
-        lines.extend(nodes[1].error_lines_until(&["was removed from the cluster: stop it"]));
+        let lines = nodes[1].error_lines_until(&["was removed from the cluster: stop it"]);
         let count = lines
             .iter()
             .filter(|it| it.contains("key 1 has quotes"))

@@ -99,6 +99,44 @@ fn a_file_may_have_one_mebibyte() {
 
 #[cfg(unix)]
 #[test]
+fn a_file_that_others_can_read_or_change_is_refused_and_a_reload_warns_once() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let private = [0o600, 0o400, 0o640, 0o440, 0o700];
+    for mode in private
+        .into_iter()
+        .chain([0o644, 0o444, 0o604, 0o660, 0o602, 0o777])
+    {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, HEX).unwrap();
+        let running = Keys::read(file.path()).unwrap();
+        fs::write(&file, BASE64).unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(mode)).unwrap();
+
+        let (has_changed, warnings) = logged(|| running.reload().unwrap());
+        assert!(has_changed, "{mode:o}");
+        assert_eq!(logged(|| running.reload().unwrap()), (false, Vec::new()));
+        let (read, lines) = logged(|| Keys::read(file.path()));
+        assert_eq!(lines, [""; 0]);
+        if private.contains(&mode) {
+            assert!(read.is_ok() && warnings.is_empty(), "{mode:o}");
+            continue;
+        }
+        let error = read.unwrap_err().to_string();
+        let remedy = format!("chmod 600 {}", file.path().display());
+        assert!(
+            error.contains(&remedy) && error.contains("defaultMode"),
+            "{error}"
+        );
+        assert!(
+            warnings.len() == 1 && warnings[0].contains(&error),
+            "{warnings:?}"
+        );
+    }
+}
+
+#[cfg(unix)]
+#[test]
 fn a_pipe_is_read_once() {
     use std::io::Write;
     use std::os::fd::AsRawFd;

@@ -17,8 +17,6 @@ pub(super) struct Row {
     pub(super) bytes: usize,
     pub(super) keys: usize,
     pub(super) clients: usize,
-    /// Whether Biglock runs with a key file, and so authenticates every datagram.
-    pub(super) is_authenticated: bool,
 }
 
 /// The workloads, as `(operation, value size, number of keys, client counts)`. Each client count
@@ -32,16 +30,6 @@ const LOADS: [(Operation, usize, usize, &[usize]); 6] = [
     (Operation::Get, 200_000, 20, &[8, 200, 1000]),
 ];
 
-/// The workload that measures the cost of authentication. It writes large values, because each
-/// fragment of a large message needs its own MAC.
-const AUTHENTICATED: Row = Row {
-    operation: Operation::Put,
-    bytes: 100_000,
-    keys: 10_000,
-    clients: 8,
-    is_authenticated: true,
-};
-
 /// Returns the rows that match any filter, or all rows if there are no filters. A filter matches
 /// whole leading components of a row's name: `put/256` selects `put/256/16`, but `put/2` does not.
 pub(super) fn select(filters: &[String]) -> Result<Vec<Row>> {
@@ -52,10 +40,8 @@ pub(super) fn select(filters: &[String]) -> Result<Vec<Row>> {
             bytes,
             keys,
             clients,
-            is_authenticated: false,
         }));
     }
-    rows.push(AUTHENTICATED);
     for filter in filters {
         if !rows.iter().any(|row| row.matches(filter)) {
             return Err(format!("{filter:?} selects no row: `--list` prints their names").into());
@@ -68,9 +54,7 @@ pub(super) fn select(filters: &[String]) -> Result<Vec<Row>> {
 impl Row {
     fn matches(self, filter: &str) -> bool {
         let (name, filter) = (self.to_string(), filter.trim_end_matches('/'));
-        // The filter `put/100000/8` names exactly one row. Do not let it also match that row's
-        // authenticated variant, `put/100000/8/keys`.
-        let rest = name.strip_prefix(filter).filter(|rest| *rest != "/keys");
+        let rest = name.strip_prefix(filter);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
@@ -81,7 +65,6 @@ impl fmt::Display for Row {
             Operation::Put => "put",
             Operation::Get => "get",
         };
-        let keys = if self.is_authenticated { "/keys" } else { "" };
-        write!(f, "{operation}/{}/{}{keys}", self.bytes, self.clients)
+        write!(f, "{operation}/{}/{}", self.bytes, self.clients)
     }
 }

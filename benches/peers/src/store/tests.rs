@@ -10,11 +10,10 @@ fn long_reads() -> Row {
 #[test]
 fn a_filter_selects_by_whole_parts() {
     let count = |filter: &str| rows::select(&[filter.into()]).ok().map(|rows| rows.len());
-    assert_eq!(rows::select(&[]).unwrap().len(), 15);
+    assert_eq!(rows::select(&[]).unwrap().len(), 14);
     assert_eq!(count("put/100000/8"), Some(1));
-    assert_eq!(count("put/100000/8/keys"), Some(1));
     let counts = ["get", "put/100000/", "put/256/1", "put/2"].map(count);
-    assert_eq!(counts, [Some(5), Some(3), Some(1), None]);
+    assert_eq!(counts, [Some(5), Some(2), Some(1), None]);
 }
 
 #[test]

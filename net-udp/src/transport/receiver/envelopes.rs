@@ -1,68 +1,166 @@
-//! Authenticates incoming datagrams, and keeps the peers supplied with replay protection tickets.
+//! Opens the envelopes of incoming datagrams, and keeps the peers supplied with replay protection
+//! tickets.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
+use std::ops::Range;
 
+use biglock::raft::StateVersion;
 use biglock::{Outside, Time};
 
 use super::wrong_keys::Mismatch;
 use super::{Receiver, Stopping};
-use crate::authentication::{self, RENEW, Refused};
+use crate::authentication::tickets::{Admission, Header};
+use crate::authentication::{self, KeyRing, RENEW, Refused};
+use crate::locked_state::TransportState;
 use crate::locked_state::reply_addresses::Origin;
+use crate::socket::batch::Batch;
+
+/// The valid envelopes of one batch. The receiver keeps this to reuse its allocations.
+#[derive(Default)]
+pub(super) struct Opened {
+    envelopes: Vec<Envelope>,
+    payloads: Vec<u8>,
+}
+
+struct Envelope {
+    header: Header,
+    /// The position in [`Opened::payloads`].
+    payload: Range<usize>,
+    admission: Admission,
+}
+
+/// What the receiver knows about peers that cannot decrypt. Needed by 0.3.16.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OldPeers {
+    NoneSeen,
+    /// One has sent a datagram, and it may be a member.
+    MayBeMembers,
+    /// The cluster has switched to a state version that 0.3.16 cannot run.
+    AreNoMembers,
+}
 
 impl Receiver {
-    /// Authenticates a datagram if there are keys, and processes it.
+    /// Decrypts and processes a batch on a node with keys. The whole batch shares one critical
+    /// section. Returns the number of datagrams.
     #[inline(never)]
-    pub(super) fn authenticate(
+    pub(super) fn admit_sealed(
         &mut self,
         outside: &mut Outside,
-        datagram: &[u8],
+        keys: &KeyRing,
+        batch: Batch<'_>,
+        origin: Origin,
+    ) -> Result<usize, Stopping> {
+        let mut opened = std::mem::take(&mut self.opened);
+        let (count, mismatch) = self.open_all(keys, batch, origin.sender, &mut opened);
+        let Opened {
+            envelopes,
+            payloads,
+        } = &mut opened;
+        if self.old_peers == OldPeers::NoneSeen && envelopes.iter().any(|it| !it.header.is_marked())
+        {
+            self.old_peers = OldPeers::MayBeMembers;
+            self.watch_state_version(outside);
+        }
+        self.record_arrival(outside, origin, mismatch, |state, now| {
+            for it in envelopes.iter_mut() {
+                let payload = &payloads[it.payload.clone()];
+                it.admission = (state.tickets).incoming(now, origin.sender, it.header, payload);
+            }
+        })?;
+        for it in envelopes.drain(..) {
+            let (link, payload) = (&*self.link, &payloads[it.payload]);
+            let answer = |sealed: &[u8]| link.socket()?.send(sealed, origin.sender, origin.own);
+            let payload = it.admission.finish(keys, &it.header, payload, answer);
+            for (datagram, to) in &it.admission.waiting {
+                let _ = link.send(outside, datagram, *to);
+            }
+            match payload {
+                Ok(Some(payload)) => self.take(outside, payload, origin),
+                Ok(None) => {}
+                Err(why) => self.count_refusal(why, origin.sender),
+            }
+            self.limit_buffered_entries(outside);
+        }
+        self.opened = opened;
+        Ok(count)
+    }
+
+    /// Fills `opened` from the batch, and counts the invalid envelopes as refused. Returns the
+    /// number of datagrams, and any sign that their sender has other keys.
+    fn open_all(
+        &self,
+        keys: &KeyRing,
+        batch: Batch<'_>,
         from: SocketAddr,
-        own: Option<IpAddr>,
+        opened: &mut Opened,
+    ) -> (usize, Option<Mismatch>) {
+        let (mut count, mut mismatch) = (0, None);
+        opened.payloads.clear();
+        for datagram in batch.datagrams() {
+            let start = opened.payloads.len();
+            match authentication::open(keys, datagram, &mut opened.payloads) {
+                Ok(header) => opened.envelopes.push(Envelope {
+                    header,
+                    payload: start..opened.payloads.len(),
+                    admission: Admission::default(),
+                }),
+                Err(why) => {
+                    mismatch = mismatch.or(Mismatch::of(datagram, true));
+                    self.count_refusal(why, from);
+                }
+            }
+            count += 1;
+        }
+        (count, mismatch)
+    }
+
+    /// Checks for a stop, records the address for replies, and runs `also` in the same critical
+    /// section. Then warns about a `mismatch`, unless it is already known.
+    pub(super) fn record_arrival(
+        &mut self,
+        outside: &mut Outside,
+        Origin { sender: from, own }: Origin,
+        mismatch: Option<Mismatch>,
+        also: impl FnOnce(&mut TransportState, Time),
     ) -> Result<(), Stopping> {
-        let (link, keys) = (&*self.link, self.link.keys.as_ref());
-        let sealed = keys.map(|keys| authentication::check(keys, datagram));
-        let authentic = sealed.and_then(Result::ok);
-        let mismatch = Mismatch::of(datagram, keys.is_some());
-        let mismatch = mismatch.filter(|_| authentic.is_none());
-        let (admission, is_node) = link.enter(outside, "admit a datagram", |state| {
+        let link = &*self.link;
+        let is_node = link.enter(outside, "admit a datagram", |state| {
             if state.stopping {
                 return Err(Stopping);
             }
             if let Some(own) = own {
                 state.reply_addresses.record(from, own);
             }
+            let now = state.now();
+            also(state, now);
             let is_sender = |(id, _)| state.addresses.current(id) == Some(from);
-            let is_node = mismatch.is_some() && state.addresses.members().iter().any(is_sender);
-            let (now, tickets) = (state.now(), &mut state.tickets);
-            let take = |(header, content)| (header, tickets.incoming(now, from, header, content));
-            Ok((authentic.map(take), is_node))
+            Ok(mismatch.is_some() && state.addresses.members().iter().any(is_sender))
         })?;
         if let Some(mismatch) = mismatch
             && self.wrong_keys.is_new(link.now(), from, is_node)
         {
             mismatch.warn(link.id, from);
         }
-        let content = match (keys, admission) {
-            (None, _) => Ok(Some(datagram.into())),
-            (Some(_), None) => Err(Refused::Unauthenticated),
-            (Some(keys), Some((header, admission))) => {
-                let answer = |sealed: &[u8]| link.socket()?.send(sealed, from, own);
-                let content = admission.open(keys, header, datagram, answer);
-                for (datagram, to) in &admission.waiting {
-                    let _ = link.send(outside, datagram, *to);
-                }
-                content
-            }
-        };
-        match content {
-            Ok(Some(content)) => self.take(outside, &content, Origin { sender: from, own }),
-            Ok(None) => {}
-            Err(why) => {
-                link.counts.refused(why).add(1);
-                tracing::debug!(node = link.id.0, %from, ?why, "refused a datagram");
-            }
-        }
         Ok(())
+    }
+
+    #[cold]
+    fn count_refusal(&self, why: Refused, from: SocketAddr) {
+        self.link.counts.refused(why).add(1);
+        tracing::debug!(node = self.link.id.0, %from, ?why, "refused a datagram");
+    }
+
+    /// Forbids unencrypted datagrams between nodes once no member can run 0.3.16 any more.
+    pub(super) fn watch_state_version(&mut self, outside: &mut Outside) {
+        if self.old_peers == OldPeers::MayBeMembers
+            && let Some(versions) = self.inbox.status(outside).details.versions
+            && versions.state >= StateVersion::SEALED.0
+        {
+            self.old_peers = OldPeers::AreNoMembers;
+            (self.link).enter(outside, "require encryption", |state| {
+                state.tickets.require_encryption();
+            });
+        }
     }
 
     /// Sends each peer an empty datagram with a fresh replay protection ticket. A peer without a

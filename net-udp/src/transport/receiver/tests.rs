@@ -267,7 +267,7 @@ impl Pair {
     fn new(has_keys: bool) -> Pair {
         let keys = has_keys.then(|| Keys::new(["0123456789abcdef0123456789abcdef"]).unwrap());
         let (fake, transport, receiver) = start_with_keys(Vec::new(), keys.clone());
-        let tickets = Tickets::new(2);
+        let tickets = Tickets::new(2, 0);
         let mut pair = Pair {
             fake,
             receiver,
@@ -288,7 +288,7 @@ impl Pair {
         if let Some(keys) = &self.keys {
             for datagram in &mut datagrams {
                 let header = self.tickets.outgoing(Time::ZERO, (OWN, 1).into(), datagram);
-                *datagram = authentication::seal(keys, header, datagram, <[u8]>::to_vec);
+                *datagram = authentication::seal(&keys.ring(), header, datagram, <[u8]>::to_vec);
             }
         }
         let mut records = self.fake.0.lock().unwrap();
@@ -305,12 +305,13 @@ impl Pair {
         let mut sent = std::mem::take(&mut records.contents);
         if let Some(keys) = &self.keys {
             for datagram in &mut sent {
-                let (header, content) = authentication::check(keys, datagram).unwrap();
+                let content = &mut Vec::new();
+                let header = authentication::open(&keys.ring(), datagram, content).unwrap();
                 let admission = self
                     .tickets
                     .incoming(Time::ZERO, (OWN, 1).into(), header, content);
                 assert!(!admission.refused);
-                *datagram = content.into();
+                datagram.clone_from(content);
             }
         }
         sent

@@ -38,7 +38,7 @@ impl Mismatch {
 
     pub(super) fn warn(self, node: NodeId, from: SocketAddr) {
         let cause = match self {
-            Mismatch::OtherKey => "signs with a key that this node does not have",
+            Mismatch::OtherKey => "uses a key that this node does not have",
             Mismatch::NoKeyThere => "has no key, but this node has one",
             Mismatch::NoKeyHere => "has a key, but this node has none",
         };

@@ -208,6 +208,7 @@ impl Network {
             lookups: Box::new(network.clone()),
             clock,
             seed,
+            salt: 0,
         };
         (network, Client::over(config, system))
     }

@@ -226,6 +226,7 @@ impl SharedSite {
             lookups: Box::new(self.clone()),
             clock: self.lock().network.clock(),
             seed: 1,
+            salt: 0,
         };
         Client::over(config, system)
     }

@@ -57,6 +57,7 @@ impl Service {
             lookups: Box::new(service.clone()),
             clock,
             seed: 1,
+            salt: 0,
         };
         let mut config = ClientConfig::new(1, [(NodeId(1), address(NODE))]);
         config.offload = offload;

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -34,12 +33,6 @@ pub fn check(settings: &Settings, is_first_start: bool) -> anyhow::Result<Vec<St
         warnings.push(format!(
             "this node listens on {listen}, which no other machine can reach, but `peers` lists \
              {other}: listen on an address in the network of the other nodes"
-        ));
-    }
-    if let Some(file) = settings.key_file.as_deref().filter(|file| is_shared(file)) {
-        let file = file.display();
-        warnings.push(format!(
-            "other users of this machine may read the keys in {file}: run chmod 600 {file}"
         ));
     }
     let is_durable = matches!(settings.storage, StorageKind::Folder(_));
@@ -89,20 +82,6 @@ pub fn check(settings: &Settings, is_first_start: bool) -> anyhow::Result<Vec<St
         "`peers` lists {id} at {entry}, {where_it_is}: correct the entry, unless {unless}"
     ));
     Ok(warnings)
-}
-
-/// Whether the file grants any permission to its group or to other users.
-#[cfg(unix)]
-fn is_shared(file: &Path) -> bool {
-    use std::os::unix::fs::PermissionsExt;
-    file.metadata()
-        .is_ok_and(|file| file.permissions().mode() & 0o077 != 0)
-}
-
-/// Assumes that the file is private, because the standard library cannot read Windows ACLs.
-#[cfg(not(unix))]
-fn is_shared(_: &Path) -> bool {
-    false
 }
 
 /// Whether datagrams sent to `entry` would reach a local socket bound to `listen`. Resolves `entry`
@@ -189,16 +168,5 @@ mod tests {
                 "{warnings:?}"
             );
         }
-    }
-
-    #[cfg(unix)]
-    #[test]
-    fn keys_that_other_users_can_read_are_named() {
-        use std::os::unix::fs::PermissionsExt;
-        let file = tempfile::NamedTempFile::new().unwrap();
-        assert!(!is_shared(file.path()));
-        let readable = std::fs::Permissions::from_mode(0o640);
-        std::fs::set_permissions(file.path(), readable).unwrap();
-        assert!(is_shared(file.path()));
     }
 }

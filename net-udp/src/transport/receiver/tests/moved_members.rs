@@ -146,7 +146,7 @@ impl Scene {
             transport,
             receiver,
             keys,
-            tickets: Tickets::new(2),
+            tickets: Tickets::new(2, 0),
             now: Time::ZERO,
             log,
             _subscriber: tracing::subscriber::set_default(subscriber),
@@ -188,7 +188,7 @@ impl Scene {
         let plain = datagram(body.clone());
         let Some(keys) = &self.keys else { return plain };
         let header = self.tickets.outgoing(self.now, (OWN, 1).into(), &plain);
-        authentication::seal(keys, header, &plain, <[u8]>::to_vec)
+        authentication::seal(&keys.ring(), header, &plain, <[u8]>::to_vec)
     }
 
     /// Node 1 receives a datagram. Node 2 gets the tickets that node 1 sends back.
@@ -198,7 +198,8 @@ impl Scene {
         assert!(self.receiver.turn(&mut Outside::caller()));
         for (to, datagram) in self.take_sent() {
             if let Some(keys) = self.keys.as_ref().filter(|_| to == at(source)) {
-                let (header, content) = authentication::check(keys, &datagram).unwrap();
+                let content = &mut Vec::new();
+                let header = authentication::open(&keys.ring(), &datagram, content).unwrap();
                 (self.tickets).incoming(self.now, (OWN, 1).into(), header, content);
             }
         }

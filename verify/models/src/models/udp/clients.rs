@@ -81,7 +81,7 @@ impl Client {
             fragments: BTreeMap::new(),
             replies: Vec::new(),
             ticket: [0; 12],
-            number: 0,
+            number: envelope::MARK,
         };
         client.fetch_ticket();
         client
@@ -201,13 +201,13 @@ impl Client {
         if let Some(opened) = envelope::open(&bytes) {
             self.ticket = opened.ticket;
             if opened.kind == QUESTION {
-                let answer = self.datagram(ANSWER, opened.number);
+                let answer = self.datagram(ANSWER, &opened.number);
                 self.net.in_flight.push_back(answer);
             }
             if opened.kind != PAYLOAD {
                 return;
             }
-            bytes = envelope::with_padding(opened.content);
+            bytes = envelope::with_padding(&opened.content);
         }
         match codec::decode_part(&bytes, CLUSTER).expect("a node sends valid datagrams") {
             None => {

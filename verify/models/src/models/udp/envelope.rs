@@ -1,26 +1,34 @@
-//! Writes and reads the authentication envelope of a datagram. This follows the format in the
-//! `codec` documentation, independently of the production encoder.
+//! Writes and reads the envelope of a datagram. This follows `docs/formats.md`, independently of
+//! the production encoder.
 
 use biglock_udp::codec::{self, Part, STATUS_DATAGRAM};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
-use super::process::{CLUSTER, KEY};
+use super::process::{CLUSTER, KEY, LAST_KEY, NEW_KEY};
 
 // The kinds of envelope: one with a payload, a request for a ticket, and the reply to that request.
 pub(super) const PAYLOAD: u8 = 0;
 pub(super) const QUESTION: u8 = 1;
 pub(super) const ANSWER: u8 = 2;
 
-/// The first byte of every envelope.
-const SEALED: u8 = 130;
+/// The first byte of a signed and of an encrypted envelope.
+const SIGNED: u8 = 130;
+const ENCRYPTED: u8 = 131;
+
+/// The bit of a sequence number which says that its sender can decrypt.
+pub(super) const MARK: u64 = 1 << 63;
 
 /// The parts of an authenticated datagram.
-pub(super) struct Opened<'a> {
+pub(super) struct Opened {
     pub(super) kind: u8,
     /// The sender's ticket, for use in datagrams back to it.
     pub(super) ticket: [u8; 12],
     /// The sequence number.
-    pub(super) number: &'a [u8],
-    pub(super) content: &'a [u8],
+    pub(super) number: [u8; 8],
+    pub(super) content: Vec<u8>,
+    pub(super) is_encrypted: bool,
+    /// The cluster's key with which it was sealed.
+    pub(super) key: &'static str,
 }
 
 fn mac(key: &str, signed: &[u8]) -> [u8; 32] {
@@ -28,20 +36,60 @@ fn mac(key: &str, signed: &[u8]) -> [u8; 32] {
     blake3::keyed_hash(&key, signed).into()
 }
 
-/// Wraps `content` in an envelope from a sender with process ID 9, signed with [`KEY`].
-pub(super) fn seal(kind: u8, ticket: &[u8], number: u64, content: &[u8]) -> Vec<u8> {
-    let (own, number) = ([0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 1], number.to_be_bytes());
-    let signed = [&[SEALED, kind][..], &own, ticket, &number, content].concat();
-    [&signed[..], &mac(KEY, &signed)].concat()
+/// The AES key and the nonce for the 50 bytes that precede an encrypted payload.
+fn cipher(key: &str, header: &[u8]) -> (LessSafeKey, Nonce) {
+    let root = blake3::derive_key("biglock 2027-01-05 encryption of datagrams", key.as_bytes());
+    let context = [&header[2..10], &header[34..50], &header[14..26]].concat();
+    let key = UnboundKey::new(&AES_256_GCM, blake3::keyed_hash(&root, &context).as_bytes());
+    let nonce = Nonce::try_assume_unique_for_key(&[&[0; 4], &header[26..34]].concat());
+    (
+        LessSafeKey::new(key.expect("a key")),
+        nonce.expect("a nonce"),
+    )
 }
 
-/// Splits a datagram into its parts, without verifying the MAC. `None` if it has no envelope.
-pub(super) fn open(datagram: &[u8]) -> Option<Opened<'_>> {
-    datagram.starts_with(&[SEALED]).then(|| Opened {
+/// Wraps `content` in an envelope from a sender with process ID 9, using [`KEY`]. A sequence number
+/// without the [`MARK`] gives the envelope of release 0.3.16.
+pub(super) fn seal(kind: u8, ticket: &[u8], number: u64, content: &[u8]) -> Vec<u8> {
+    let own = [0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 1];
+    let header = |first| [&[first, kind][..], &own, ticket, &number.to_be_bytes()].concat();
+    if kind != PAYLOAD || number & MARK == 0 {
+        let signed = [&header(SIGNED), content].concat();
+        return [&signed[..], &mac(KEY, &signed)].concat();
+    }
+    let (header, mut content) = ([header(ENCRYPTED), vec![5; 16]].concat(), content.to_vec());
+    let (key, nonce) = cipher(KEY, &header);
+    let sealed = key.seal_in_place_append_tag(nonce, Aad::from(&header), &mut content);
+    sealed.expect("it is short");
+    [header, content].concat()
+}
+
+/// Verifies a datagram, and splits it into its parts. `None` if it has no valid envelope.
+pub(super) fn open(datagram: &[u8]) -> Option<Opened> {
+    let first = *datagram.first().filter(|_| datagram.len() >= 66)?;
+    let content = |key| match first {
+        SIGNED => {
+            let (signed, found) = datagram.split_last_chunk()?;
+            (mac(key, signed) == *found).then(|| signed[34..].to_vec())
+        }
+        ENCRYPTED => {
+            let ((key, nonce), mut rest) = (cipher(key, datagram), datagram[50..].to_vec());
+            let content = key.open_in_place(nonce, Aad::from(&datagram[..50]), &mut rest);
+            content.ok().map(|content| content.to_vec())
+        }
+        _ => None,
+    };
+    let with_content = |key| Some((key, content(key)?));
+    let (key, content) = [KEY, NEW_KEY, LAST_KEY]
+        .into_iter()
+        .find_map(with_content)?;
+    Some(Opened {
         kind: datagram[1],
         ticket: datagram[2..14].try_into().expect("a ticket has 12 bytes"),
-        number: &datagram[26..34],
-        content: &datagram[34..datagram.len() - 32],
+        number: datagram[26..34].try_into().expect("a number has 8 bytes"),
+        content,
+        is_encrypted: first == ENCRYPTED,
+        key,
     })
 }
 
@@ -58,7 +106,7 @@ pub(super) fn with_padding(content: &[u8]) -> Vec<u8> {
     if is_handshake { padded } else { content.into() }
 }
 
-pub(super) fn is_signed_with(key: &str, datagram: &[u8]) -> bool {
-    let parts = datagram.split_last_chunk();
-    parts.is_some_and(|(signed, found)| mac(key, signed) == *found)
+/// Whether a valid envelope is encrypted, or has no payload.
+pub(super) fn hides_payload(sealed: &[u8]) -> bool {
+    sealed[0] == ENCRYPTED || sealed[1] != PAYLOAD
 }

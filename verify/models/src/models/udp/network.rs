@@ -2,7 +2,7 @@
 //! exchange must have. A single thread does the work of all transport threads, by running one
 //! iteration of each thread's loop at a time.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use biglock::raft::{Body, HeartbeatRound};
@@ -50,7 +50,7 @@ pub(super) enum Fault {
     Late,
     /// The datagram arrives normally, and a duplicate arrives later.
     Replayed,
-    /// A bit is flipped: mid-datagram if there is a MAC to detect it, and otherwise in the header.
+    /// A bit is flipped: mid-datagram if there is a tag to detect it, and otherwise in the header.
     Altered,
     /// The receiving process restarts just before the datagram arrives.
     Restart,
@@ -133,6 +133,8 @@ pub(super) struct Network {
     /// the socket and invalidates the replay protection tickets. A fault during a ticket exchange
     /// also sets it, because nothing can be sent without a ticket.
     excuses_all: bool,
+    /// The process ID and the sequence number of each datagram that was sent with keys.
+    nonces: BTreeSet<Vec<u8>>,
     sent: Vec<Message>,
     /// The messages that must arrive.
     pub(super) owed: Vec<Message>,
@@ -180,15 +182,16 @@ fn is_long(message: &Message) -> bool {
 }
 
 /// The datagram without its authentication envelope. `None` if it only asks for or issues a ticket.
-fn content(datagram: &Datagram) -> Option<&[u8]> {
+fn content(datagram: &Datagram) -> Option<Vec<u8>> {
     match envelope::open(&datagram.bytes) {
         Some(opened) => (opened.kind == PAYLOAD).then_some(opened.content),
-        None => Some(&datagram.bytes),
+        None => Some(datagram.bytes.clone()),
     }
 }
 
 fn is_fragment(datagram: &Datagram) -> bool {
-    let part = codec::decode_part(content(datagram).unwrap_or_default(), CLUSTER);
+    let content = content(datagram).unwrap_or_default();
+    let part = codec::decode_part(&content, CLUSTER);
     matches!(part, Ok(Some((.., Part::Piece(_)))))
 }
 
@@ -236,6 +239,7 @@ impl Network {
             refused_replays: 0,
             excused: Vec::new(),
             excuses_all: false,
+            nonces: BTreeSet::new(),
             sent: Vec::new(),
             owed: Vec::new(),
             earlier: Vec::new(),
@@ -355,6 +359,12 @@ impl Network {
                 length <= limit || datagram.to.ip().is_loopback(),
                 "a datagram of {length} bytes exceeds the limit of {limit}"
             );
+            if process.config().keys.is_some() {
+                let bytes = &datagram.bytes;
+                assert!(envelope::hides_payload(bytes), "a payload is not encrypted");
+                let is_new = self.nonces.insert([&bytes[2..10], &bytes[26..34]].concat());
+                assert!(is_new, "a process uses a sequence number twice");
+            }
             self.in_flight.push_back(datagram);
         }
         // The send window is a quarter of the receive buffer. Allow a third, because the window
@@ -479,7 +489,7 @@ impl Network {
         }
         let content = content(datagram);
         self.excuses_all |= fault == Fault::Restart || content.is_none();
-        let request = codec::decode_request(content.unwrap_or_default(), CLUSTER);
+        let request = codec::decode_request(content.as_deref().unwrap_or_default(), CLUSTER);
         if let Ok(Request::Messages(messages)) = request {
             self.excused.extend(messages.flatten());
         }

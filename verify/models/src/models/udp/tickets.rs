@@ -77,8 +77,8 @@ fn window(world: &World) {
     let first = [(); 2].map(|()| world.choose(numbers.clone()));
     let pairs = numbers.iter().map(|a| numbers.iter().map(|b| [*a, *b]));
     for last in pairs.flatten() {
-        let (mut node, mut seen) = (Tickets::new(NODE), Vec::new());
-        let header = next(Time::ZERO, &mut Tickets::new(2), &mut node);
+        let (mut node, mut seen) = (Tickets::new(NODE, 0), Vec::new());
+        let header = next(Time::ZERO, &mut Tickets::new(2, 0), &mut node);
         for number in [first, last].concat() {
             let is_new = |other: &u64| *other != number && *other < number + WINDOW;
             assert_eq!(
@@ -98,7 +98,7 @@ fn table(world: &World) {
     world.explore();
     let pause = world.choose([0, PERIOD, 2 * PERIOD]);
     let processes = world.choose(PEERS..=PEERS + 2);
-    let (mut node, mut active) = (Tickets::new(NODE), Tickets::new(2));
+    let (mut node, mut active) = (Tickets::new(NODE, 0), Tickets::new(2, 0));
     let (mut accepted, now) = (Vec::new(), Time::from_millis(pause));
     let mut send = |now, from: &mut Tickets, node: &mut Tickets| {
         let header = next(now, from, node);
@@ -106,11 +106,11 @@ fn table(world: &World) {
         accepted.push(header);
     };
     send(Time::ZERO, &mut active, &mut node);
-    send(Time::ZERO, &mut Tickets::new(3), &mut node);
+    send(Time::ZERO, &mut Tickets::new(3, 0), &mut node);
     send(now, &mut active, &mut node);
     let withheld = next(now, &mut active, &mut node);
     for process in 4..2 + processes {
-        send(now, &mut Tickets::new(process), &mut node);
+        send(now, &mut Tickets::new(process, 0), &mut node);
     }
     let has_room = processes - u64::from(pause == 2 * PERIOD) <= PEERS;
     let replay = |now, node: &mut Tickets| {
@@ -137,7 +137,7 @@ fn table(world: &World) {
 
 fn waits(world: &World) {
     world.explore();
-    let (mut node, mut sender, at) = (Tickets::new(NODE), Tickets::new(2), Time::from_millis);
+    let (mut node, mut sender, at) = (Tickets::new(NODE, 0), Tickets::new(2, 0), Time::from_millis);
     match world.choose(["datagrams", "addresses", "ticket"]) {
         "datagrams" => {
             let count = world.choose(WAITING - 1..=WAITING + 1);

@@ -19,17 +19,13 @@ use crate::models::udp::LOOKUP;
 use crate::models::udp::clients::Client;
 use crate::models::udp::envelope::{self, QUESTION};
 use crate::models::udp::network::{Network, Peer};
-use crate::models::udp::process::{Datagram, KEY, Process, address, config};
+use crate::models::udp::process::{Datagram, KEY, LAST_KEY, NEW_KEY, Process, address, config};
 use crate::world::{World, heartbeat, message};
 
 pub(super) const REPLAY: &str = "a replay is refused";
 
 /// The length of a ticket period.
 pub(super) const PERIOD: Duration = Duration::from_secs(60);
-
-/// The key that is added to the key file before the race, and the one that later replaces both.
-const NEW_KEY: &str = "the-second-key-of-the-models-0002";
-const LAST_KEY: &str = "the-third-key-of-the-models-00003";
 
 /// A node tries a member's next address after 64 unanswered sends, and no member here has more than
 /// two addresses.
@@ -262,8 +258,8 @@ impl Cluster {
         absent.remove(&2);
         let sent = check_sends(&self.process(), absent);
         assert!(
-            !self.setting.has_keys || envelope::is_signed_with(key, &sent.bytes),
-            "a node does not sign with the first key of its key file"
+            !self.setting.has_keys || envelope::open(&sent.bytes).is_some_and(|it| it.key == key),
+            "a node does not use the first key of its key file"
         );
     }
 }

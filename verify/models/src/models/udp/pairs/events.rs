@@ -5,7 +5,7 @@
 //! - The racing requests get valid replies, and the racing messages arrive once.
 //! - A leader's reads and member lists are [not stale](super::reads).
 //! - A node with keys refuses a replay of any datagram that it has received.
-//! - The node sends to each member whose address is known, and signs with its current key.
+//! - The node sends to each member whose address is known, and uses its current key.
 //! - It answers retried requests, and sends a new backup.
 //! - It notices the next change of the DNS records and of the key file.
 //!

@@ -56,6 +56,7 @@ fn new_client(system: &FakeSystem, config: ClientConfig, seed: u64) -> Client {
         lookups: Box::new(system.clone()),
         clock: system.state().site.clock.clone(),
         seed,
+        salt: 0,
     };
     Client::over(config, surroundings)
 }

@@ -1,0 +1,73 @@
+use super::*;
+
+const OLD: &str = "0123456789abcdef0123456789abcdef";
+const NEW: &str = "fedcba9876543210fedcba9876543210";
+
+#[test]
+fn a_file_that_cannot_be_used_is_refused_with_its_reason() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("keys");
+    let refused = |text: &[u8]| {
+        fs::write(&file, text).unwrap();
+        let error = Keys::read(&file).unwrap_err().to_string();
+        assert!(error.contains(file.to_str().unwrap()), "{error}");
+        error
+    };
+    assert!(refused(b"").contains("has no key"));
+    assert!(refused(b"\n # none yet\n").contains("has no key"));
+    assert!(refused(b"secret").contains("key 1 has 6 characters"));
+    let second = format!("{OLD}\nsecret\n");
+    assert!(refused(second.as_bytes()).contains("key 2 has 6 characters"));
+    assert!(!refused(second.as_bytes()).contains("secret"));
+    assert!(refused(&[7; 40]).contains("key 1 is not plain text"));
+    let utf16: Vec<u8> = OLD.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert!(refused(&utf16).contains("key 1 is not plain text"));
+    assert!(refused(format!("{OLD}\n").repeat(9).as_bytes()).contains("has 9 keys"));
+    let missing = Keys::read(folder.path().join("missing")).unwrap_err();
+    assert!(missing.to_string().starts_with("cannot read the key file"));
+}
+
+#[test]
+fn keys_are_replaced_without_a_moment_in_which_nodes_refuse_each_other() {
+    let files = [(); 2].map(|()| tempfile::NamedTempFile::new().unwrap().into_temp_path());
+    fs::write(&files[0], OLD).unwrap();
+    fs::write(&files[1], OLD).unwrap();
+    let nodes = [&files[0], &files[1]].map(|file| Keys::read(&**file).unwrap());
+    let understand_each_other = || {
+        let signed = nodes.iter().map(|keys| keys.ring().sign(b"vote"));
+        let mut pairs = signed.flat_map(|hash| nodes.iter().map(move |keys| (keys, hash)));
+        pairs.all(|(keys, hash)| keys.ring().verify(b"vote", hash))
+    };
+    let steps = [
+        format!("# old\r\n{OLD}\r\n\r\n{NEW}"),
+        format!("{NEW}\n{OLD}\n"),
+        NEW.into(),
+    ];
+    for step in steps {
+        for (file, keys) in files.iter().zip(&nodes) {
+            fs::write(file, &step).unwrap();
+            assert!(keys.reload().unwrap());
+            assert!(!keys.reload().unwrap());
+            assert!(understand_each_other());
+        }
+    }
+    assert!(
+        !Keys::new([OLD])
+            .unwrap()
+            .ring()
+            .verify(b"vote", nodes[0].ring().sign(b"vote"))
+    );
+
+    fs::write(&files[0], "").unwrap();
+    nodes[0].reload().unwrap_err();
+    assert!(
+        understand_each_other(),
+        "an invalid file must change nothing"
+    );
+}
+
+#[test]
+fn the_debug_format_does_not_show_keys() {
+    let keys = Keys::new([OLD]).unwrap();
+    assert_eq!(format!("{keys:?}"), "Keys { file: None, .. }");
+}
