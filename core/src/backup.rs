@@ -39,6 +39,6 @@ mod take;
 pub use error::BackupError;
 pub use file::save;
 pub use format::{Backup, BackupInfo, verify};
-pub use new_cluster::{RestoreOptions, first_term, restore, restore_with};
+pub use new_cluster::{RestoreOptions, restore, restore_with};
 #[doc(hidden)]
 pub use survivor::{only_member, registry_of};

@@ -52,7 +52,8 @@ use crate::node::wiring::ReuseWatch;
 use crate::{Applied, FrozenState, RestoreError, StateMachine, codec};
 
 /// The store. A cheap handle: all clones share the same state. One clone becomes the node's state
-/// machine, the others read. Create a new store for each start of a node.
+/// machine, the others read. Create a new store for each start of a node: a node stops rather than
+/// apply its log to a used one.
 #[derive(Clone, Default)]
 pub struct KvStore {
     /// The node writes to the map while other threads read it. The lock is held for one operation
@@ -124,7 +125,9 @@ impl fmt::Debug for KvStore {
 
 impl StateMachine for KvStore {
     fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
-        self.reuse.applies(at, "KvStore");
+        if !self.reuse.permits(at, "KvStore") {
+            return Bytes::new();
+        }
         let reply = match Command::decode(command) {
             Ok(command) => run(&command, &mut self.state()),
             Err(_) => Reply::Malformed,

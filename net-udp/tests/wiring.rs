@@ -353,9 +353,9 @@ impl typed::State for Count {
 }
 
 #[test]
-fn a_state_that_applies_the_log_twice_is_named() {
+fn a_state_that_would_apply_the_log_twice_stops_its_node() {
     fn check<M: StateMachine + Clone + Default + 'static>(command: Bytes) {
-        let (warnings, folder) = (Warnings::begin(), TempDir::new().unwrap());
+        let (_warnings, folder) = (Warnings::begin(), TempDir::new().unwrap());
         let run = |machine: &M| {
             let storage = biglock_doubles::open_or_create(folder.path(), 1).unwrap();
             let node = alone(1, storage, bind(1, 1), machine.clone());
@@ -366,13 +366,16 @@ fn a_state_that_applies_the_log_twice_is_named() {
         for _ in 0..2 {
             first.apply(Applied::at(100, Time::ZERO), &command);
         }
-        warnings.expect(&[], || drop(run(&first)));
         drop(run(&first));
-        warnings.expect(&["has already applied the log"], || drop(run(&first)));
+        let storage = biglock_doubles::open_or_create(folder.path(), 1).unwrap();
+        let node = Node::start(Config::new(1, [1]), storage, bind(1, 1), first.clone()).unwrap();
+        let why = node.wait_until_stopped().to_string();
+        assert!(why.contains("has already applied the log"), "{why}");
+        drop(node);
 
         // A restore replaces the whole state, so that use is correct.
         run(&second).snapshot().unwrap();
-        warnings.expect(&[], || (0..2).for_each(|_| drop(run(&second))));
+        (0..2).for_each(|_| drop(run(&second)));
     }
     check::<KvStore>(Command::append("word", "a").into());
     check::<Typed<Count>>(typed::encode(&Count(1)).unwrap());

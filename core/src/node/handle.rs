@@ -11,6 +11,7 @@ pub(super) mod proposal;
 
 mod read;
 
+pub(super) mod last_repair;
 mod leadership;
 mod members;
 mod reports;

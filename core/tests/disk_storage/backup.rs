@@ -258,6 +258,21 @@ fn a_restore_raises_the_term_on_request_and_never_lowers_it() {
     assert!(error.contains("nodes accept no term above"), "{error}");
 }
 
+#[test]
+fn each_restore_leads_with_a_higher_term_than_the_one_before() {
+    let (first, mut token) = (backup_of(1), Term(0));
+    let mut latest = first.clone();
+    for round in 0..12 {
+        let (mut storage, bytes) = (MemoryStorage::new(), [&first, &latest][round % 2]);
+        backup::restore(&**bytes, &mut storage, 1).unwrap();
+        let node = start(1, storage).0;
+        let earlier = std::mem::replace(&mut token, node.confirm_leadership().unwrap());
+        assert!(token > earlier, "{token} after {earlier}");
+        latest.clear();
+        node.backup().unwrap().read_to_end(&mut latest).unwrap();
+    }
+}
+
 /// A backup of one block with another number in its head, and matching checksums.
 fn with_field(offset: usize, value: u64) -> Vec<u8> {
     let mut bytes = bytes_of(&start(1, MemoryStorage::new()).0);

@@ -1,5 +1,4 @@
-//! A cleanup job deletes files on all members of a running cluster, and the operator follows the
-//! warning.
+//! A cleanup job deletes files on all members of a running cluster.
 
 mod member;
 
@@ -158,10 +157,7 @@ fn delete_in_turn(has_snapshot: bool, checks_before_writes: bool) {
         }
         cluster.write_through_rotations(2);
         cluster.pass_second();
-        // Writes repair only a loss that is known. A requested snapshot works too.
-        if !checks_before_writes && cluster.members.iter().any(Member::warns) {
-            cluster.write_and_snapshot();
-        }
+        cluster.pass_second();
         assert!(!cluster.members.iter().any(Member::warns), "no all-clear");
         cluster.assert_a_restart_has_all_data();
     }

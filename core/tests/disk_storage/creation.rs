@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use biglock::{Batch, DiskStorage};
-use biglock_doubles::data_folder::{load, open, refusal, state, write};
+use biglock::{Batch, DiskStorage, Members, NodeId};
+use biglock_doubles::data_folder::{WRITES, load, open, refusal, state, write};
 
 use crate::{FILE, filled, folder};
 
@@ -94,4 +94,58 @@ fn a_rename_is_no_copy_but_an_earlier_version_written_over_the_files_is() {
     assert!(!is_copy(&renamed));
     copy_files(saved.path(), &renamed);
     assert!(is_copy(&renamed));
+}
+
+/// A directory that has been written to, and whose cluster has these voters.
+fn of_cluster(voters: &[u64]) -> tempfile::TempDir {
+    let folder = folder();
+    let members = Members::voting(voters.iter().copied().map(NodeId));
+    let batch = Batch::new(state(1, None)).with_founders(members);
+    write(&mut DiskStorage::create(folder.path(), 1).unwrap(), &batch);
+    folder
+}
+
+const LOSSES: [fn(&Path); 3] = [
+    |file| fs::remove_file(file).unwrap(),
+    |file| fs::write(file, "").unwrap(),
+    |file| fs::write(file, [0xa5; 114]).unwrap(),
+];
+
+#[test]
+fn a_log_without_its_write_numbers_is_in_doubt_until_a_batch_confirms_it() {
+    for lose in LOSSES {
+        let folder = of_cluster(&[1, 2, 3]);
+        lose(&folder.path().join(WRITES));
+        write(&mut open(folder.path(), 1), &Batch::new(state(2, None)));
+        assert!(is_copy(folder.path()) && is_copy(folder.path()));
+        let mut batch = Batch::new(state(2, None));
+        batch.confirms_copy = true;
+        write(&mut open(folder.path(), 1), &batch);
+        assert!(!is_copy(folder.path()));
+    }
+}
+
+#[test]
+fn a_sole_voter_without_its_write_numbers_is_refused_until_the_operator_confirms() {
+    for lose in LOSSES {
+        let folder = of_cluster(&[1]);
+        lose(&folder.path().join(WRITES));
+        for _ in 0..2 {
+            let why = DiskStorage::open(folder.path(), 1).unwrap_err().to_string();
+            assert!(
+                why.contains(WRITES) && why.contains("biglock.place"),
+                "{why}"
+            );
+        }
+        fs::remove_file(folder.path().join("biglock.place")).unwrap();
+        assert!(!is_copy(folder.path()));
+    }
+}
+
+#[test]
+fn a_creation_that_was_killed_before_the_write_numbers_leaves_no_doubt() {
+    let folder = folder();
+    drop(DiskStorage::create(folder.path(), 1).unwrap());
+    fs::write(folder.path().join(WRITES), "").unwrap();
+    assert!(!is_copy(folder.path()));
 }

@@ -111,11 +111,12 @@ fn an_old_copy_is_refused_and_not_changed() {
     );
 }
 
-/// The file only adds evidence, and a crash of the machine may leave any part of it.
+/// The log is kept, but counts like a copy.
 #[test]
 fn the_record_of_writes_may_be_missing_or_torn() {
     let folder = filled();
-    let before = load(&mut open(folder.path(), 1));
+    let mut before = load(&mut open(folder.path(), 1));
+    before.is_copy = true;
     let file = folder.path().join(WRITES);
     let whole = fs::read(&file).unwrap();
     for left in [&b""[..], b"x", &whole[..whole.len() - 1], &[0; 130]] {

@@ -1,18 +1,16 @@
-//! A node shows the loss of its files, and repairs it with a snapshot after the next write.
+//! A node shows the loss of its files, and saves its data again at once, and at shutdown.
 
 mod follower;
 
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::{fs, io};
 
 use biglock::{
     Applied, Bookmark, BoxError, Bytes, RestoreError, StateMachine, Stopped, WithSnapshotFiles,
 };
+use biglock_doubles::SharedStorage;
 use biglock_doubles::cluster::append;
 use biglock_doubles::disk::Folder;
-use biglock_doubles::gate::gate;
-use biglock_doubles::{HookedStorage, SharedStorage};
 
 use follower::{Directory, Fate, Follower};
 
@@ -80,10 +78,28 @@ fn lose(follower: &mut Follower, directory: &Directory, prefix: &str) {
     assert!(follower.shows_loss(), "the status hides the loss");
 }
 
-fn after_loss(prefix: &str, state: State) -> (Follower, Directory) {
+/// What the follower has beyond its snapshot.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Log {
+    Nothing,
+    Applied,
+    /// Entries that it has acknowledged, and that are not known to be committed.
+    Uncommitted,
+    Both,
+}
+
+const LOGS: [Log; 4] = [Log::Nothing, Log::Applied, Log::Uncommitted, Log::Both];
+
+fn follower(log: Log, state: State) -> (Follower, Directory) {
+    println!("{log:?}");
     let directory = Directory::default();
     let mut follower = Follower::start(directory.storage(), state).used();
-    lose(&mut follower, &directory, prefix);
+    if matches!(log, Log::Nothing | Log::Uncommitted) {
+        follower.scripted.node.snapshot().unwrap();
+    }
+    if matches!(log, Log::Uncommitted | Log::Both) {
+        (0..3).for_each(|_| follower.send(2));
+    }
     (follower, directory)
 }
 
@@ -92,78 +108,35 @@ fn attempts(directory: &Directory) -> usize {
 }
 
 #[test]
-fn an_idle_node_writes_nothing_and_one_write_repairs_its_files() {
-    for prefix in FILES {
+fn an_idle_node_repairs_its_files_at_once() {
+    for (prefix, log) in FILES.into_iter().flat_map(|it| LOGS.map(|log| (it, log))) {
         for is_on_disk in [false, true] {
-            let (mut follower, directory) = after_loss(prefix, State::new(is_on_disk));
-            let before = directory.disk.state();
-            follower.pass_seconds(3 * PAUSE);
-            assert!(directory.disk.state() == before && follower.shows_loss());
-            follower.write();
-            assert_eq!(attempts(&directory), 1, "the snapshot is due at once");
-            follower.write();
+            let (mut follower, directory) = follower(log, State::new(is_on_disk));
+            lose(&mut follower, &directory, prefix);
             follower.assert_repaired(&directory);
             follower.pass_seconds(3 * PAUSE);
             follower.write();
-            assert_eq!(attempts(&directory), 1);
+            let needs_snapshot = prefix == "snapshot-" || matches!(log, Log::Applied | Log::Both);
+            assert_eq!(attempts(&directory), usize::from(needs_snapshot));
+            follower.assert_repaired(&directory);
         }
     }
 }
 
 #[test]
-fn the_repair_waits_until_the_entry_is_applied_and_durable() {
-    for is_on_disk in [false, true] {
-        let (directory, (opener, writes)) = (Directory::default(), gate::<()>());
-        let hangs = Arc::new(AtomicBool::new(false));
-        let holds = hangs.clone();
-        let storage = HookedStorage::new(directory.storage());
-        let storage = storage.on_write(move |inner, outside, batch| {
-            if holds.load(SeqCst) {
-                writes.wait();
-            }
-            inner.write(outside, batch)
-        });
-        let mut follower = Follower::start(storage, State::new(is_on_disk)).used();
-        lose(&mut follower, &directory, "log-");
-        hangs.store(true, SeqCst);
-        follower.write();
-        let applied = follower.scripted.node.status().applied_index;
-        assert_eq!((applied == 3, attempts(&directory)), (!is_on_disk, 0));
-        drop(opener);
-        follower.assert_repaired(&directory);
-    }
-    let (mut follower, directory) = after_loss("log-", State::default());
-    follower.send(2);
-    assert_eq!(attempts(&directory), 0);
-    follower.scripted.deliver(1, append(&follower.log, &[], 3));
+fn a_log_of_which_nothing_is_applied_is_saved_too() {
+    let directory = Directory::default();
+    let mut follower = Follower::start(directory.storage(), State::default());
+    (0..3).for_each(|_| follower.send(0));
+    lose(&mut follower, &directory, "log-");
     follower.assert_repaired(&directory);
 }
 
 #[test]
-fn entries_from_before_the_loss_do_not_count_even_in_a_replay() {
-    for is_on_disk in [false, true] {
-        let (directory, state) = (Directory::default(), State::new(is_on_disk));
-        let mut stopped = Follower::start(directory.storage(), state.clone()).used();
-        stopped.send(2);
-        stopped.scripted.node.shutdown().unwrap();
-
-        let mut follower = Follower::start(directory.storage(), state);
-        follower.log = stopped.log;
-        lose(&mut follower, &directory, "log-");
-        follower.scripted.deliver(1, append(&follower.log, &[], 3));
-        assert_eq!(follower.scripted.node.status().applied_index, 3);
-        assert_eq!(attempts(&directory), 0);
-        follower.write();
-        follower.assert_repaired(&directory);
-    }
-}
-
-#[test]
-fn an_entry_counts_if_it_replaces_a_longer_tail() {
-    let directory = Directory::default();
-    let mut follower = Follower::start(directory.storage(), State::default()).used();
-    (0..3).for_each(|_| follower.send(2));
+fn a_saved_tail_can_still_be_replaced() {
+    let (mut follower, directory) = follower(Log::Both, State::default());
     lose(&mut follower, &directory, "log-");
+    follower.assert_repaired(&directory);
     follower.log.truncate(2);
     follower.term = 2;
     follower.write();
@@ -171,28 +144,63 @@ fn an_entry_counts_if_it_replaces_a_longer_tail() {
 }
 
 #[test]
-fn a_failed_repair_is_abandoned_and_needs_another_write() {
-    for prefix in FILES {
-        for fate in [
-            Fate::ReadOnly,
-            Fate::FailedFsync,
-            Fate::Deleted,
-            Fate::Emptied,
-        ] {
+fn a_shutdown_saves_what_no_check_has_missed_yet_or_fails() {
+    for (prefix, log) in FILES.into_iter().flat_map(|it| LOGS.map(|log| (it, log))) {
+        for is_full in [false, true] {
+            let (follower, directory) = follower(log, State::default());
+            directory.delete(prefix);
+            directory.snapshots().is_log_full = is_full;
+            let result = follower.scripted.node.shutdown();
+            if is_full {
+                let why = result.unwrap_err().to_string();
+                assert!(why.contains("could not save its data"), "{why}");
+            } else {
+                result.unwrap();
+                follower.assert_saved(&directory);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_repair_whose_segment_does_not_fit_is_retried() {
+    for log in LOGS {
+        let (mut follower, directory) = follower(log, State::default());
+        directory.snapshots().is_log_full = true;
+        lose(&mut follower, &directory, "log-");
+        follower.pass_seconds(3 * PAUSE);
+        assert!(follower.shows_loss());
+        directory.snapshots().is_log_full = false;
+        follower.pass_seconds(PAUSE);
+        follower.assert_repaired(&directory);
+    }
+}
+
+#[test]
+fn a_repair_whose_snapshot_fails_is_retried() {
+    use Fate::{Deleted, Emptied, FailedFsync, ReadOnly};
+    let cells = [
+        ("snapshot-", Log::Nothing),
+        ("snapshot-", Log::Both),
+        ("log-", Log::Applied),
+    ];
+    for (prefix, log) in cells {
+        for fate in [ReadOnly, FailedFsync, Deleted, Emptied] {
             println!("{fate:?}");
-            let (mut follower, directory) = after_loss(prefix, State::default());
+            let (mut follower, directory) = follower(log, State::default());
             let snapshots = || {
                 let names = directory.disk.names().unwrap().into_iter();
                 Vec::from_iter(names.filter(|name| name.starts_with("snapshot-")))
             };
             let before = snapshots();
             directory.snapshots().fate = Some(fate);
-            follower.write();
-            assert_eq!(snapshots(), before, "the attempt has left a file behind");
+            lose(&mut follower, &directory, prefix);
+            let has_no_new_file = snapshots().iter().all(|name| before.contains(name));
+            assert!(has_no_new_file, "the attempt has left a file behind");
+            follower.pass_seconds(2 * PAUSE);
+            assert!(follower.shows_loss() && attempts(&directory) == 3);
             directory.snapshots().fate = None;
-            follower.pass_seconds(3 * PAUSE);
-            assert!(follower.shows_loss() && attempts(&directory) == 1);
-            follower.write();
+            follower.pass_seconds(PAUSE);
             follower.assert_repaired(&directory);
         }
     }
@@ -202,13 +210,13 @@ fn a_failed_repair_is_abandoned_and_needs_another_write() {
 fn a_repair_without_room_also_waits_for_the_pause_of_a_full_disk() {
     for is_state_full in [false, true] {
         let state = State::default();
-        let (mut follower, directory) = after_loss("snapshot-", state.clone());
+        let (mut follower, directory) = follower(Log::Applied, state.clone());
         if is_state_full {
             *state.snapshot_error.lock().unwrap() = Some(io::ErrorKind::StorageFull);
         } else {
             directory.snapshots().fate = Some(Fate::NoRoom);
         }
-        follower.write();
+        lose(&mut follower, &directory, "snapshot-");
         follower.pass_seconds(3 * PAUSE);
         follower.write();
         let disk = follower.scripted.node.status().disk;
@@ -228,9 +236,9 @@ fn a_repair_without_room_also_waits_for_the_pause_of_a_full_disk() {
 #[test]
 fn a_requested_snapshot_needs_no_pause_and_fails_like_any_other() {
     for fails in [false, true] {
-        let (mut follower, directory) = after_loss("snapshot-", State::default());
+        let (mut follower, directory) = follower(Log::Applied, State::default());
         directory.snapshots().fate = Some(Fate::ReadOnly);
-        follower.write();
+        lose(&mut follower, &directory, "snapshot-");
         directory.snapshots().fate.take_if(|_| !fails);
         match follower.scripted.node.snapshot() {
             Ok(_) if !fails => follower.assert_repaired(&directory),
@@ -242,38 +250,19 @@ fn a_requested_snapshot_needs_no_pause_and_fails_like_any_other() {
 #[test]
 fn a_state_machine_gets_no_further_call_after_its_error() {
     let state = State::default();
-    let (mut follower, _) = after_loss("snapshot-", state.clone());
+    let (mut follower, directory) = follower(Log::Applied, state.clone());
     *state.snapshot_error.lock().unwrap() = Some(io::ErrorKind::Other);
-    follower.write();
+    directory.delete("snapshot-");
+    follower.pass_seconds(1);
     let why = follower.scripted.node.wait_until_stopped();
     assert!(matches!(why, Stopped::StateMachineFailed(_)), "{why}");
 }
 
 #[test]
-fn a_write_during_the_pause_counts_unless_the_active_segment_is_lost_afterwards() {
-    for then_loses in [None, Some("identity"), Some("log-")] {
-        let (mut follower, directory) = after_loss("snapshot-", State::default());
-        follower.write();
-        follower.assert_repaired(&directory);
-        lose(&mut follower, &directory, "snapshot-");
-        follower.write();
-        then_loses.inspect(|prefix| directory.delete(prefix));
-        follower.pass_seconds(PAUSE - 3);
-        assert_eq!(attempts(&directory), 0, "{then_loses:?}");
-        follower.pass_seconds(1);
-        if then_loses == Some("log-") {
-            assert_eq!(attempts(&directory), 0);
-            follower.write();
-        }
-        assert_eq!(attempts(&directory), 1, "{then_loses:?}");
-        follower.assert_repaired(&directory);
-    }
-}
-
-#[test]
 fn a_job_that_keeps_deleting_lengthens_the_pause_until_it_ends() {
-    let (mut follower, directory) = after_loss("snapshot-", State::default());
+    let (mut follower, directory) = follower(Log::Applied, State::default());
     for _ in 0..2 {
+        lose(&mut follower, &directory, "snapshot-");
         let mut times = Vec::new();
         for second in 0..=190 {
             follower.write();
@@ -287,7 +276,6 @@ fn a_job_that_keeps_deleting_lengthens_the_pause_until_it_ends() {
         follower.pass_seconds(60);
         follower.assert_repaired(&directory);
         follower.pass_seconds(120);
-        lose(&mut follower, &directory, "snapshot-");
     }
 }
 

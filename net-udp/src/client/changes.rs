@@ -22,9 +22,12 @@ impl Client {
     ///
     /// A change that is already in effect counts as success, because the first attempt may have
     /// made the change and a retry then been refused. To detect this, the client checks the list of
-    /// [members](Client::members) after a refusal. That list may include a change that is not yet
-    /// committed. Also, an attempt that the network has delayed may make the change after this call
-    /// has returned.
+    /// [members](Client::members) after a refusal.
+    ///
+    /// A leader does not run a late duplicate of a request that it has answered. Another leader, or
+    /// one that has restarted since, cannot recognize it. With [keys](crate::Keys), such a node
+    /// still refuses a duplicated datagram, but not an earlier attempt that the network has held
+    /// back for up to two minutes.
     ///
     /// [`Change::Promote`] waits for the learner to catch up, for up to half of the
     /// [timeout](crate::ClientConfig::timeout). A change that would make the cluster unavailable is
@@ -115,12 +118,19 @@ impl Client {
         until: Time,
         is_in_effect: impl Fn(&MemberList) -> bool,
     ) -> Result<(), ClientError> {
-        let outcome = self.request(ask, Target::Leader, until)?;
-        if matches!(outcome, Outcome::Refused(_)) {
+        let mut outcome = self.request(ask.clone(), Target::Leader, until)?;
+        if let Outcome::Refused(why) = &outcome {
             let listed = self.list(until);
             let (members, _) = listed.map_err(|why| why.having_sent(true))?;
             if is_in_effect(&members) {
-                return Ok(());
+                // The list may show a change that is not committed. A leader calls a change invalid
+                // only if its members are committed, so ask again after any other refusal.
+                if !matches!(why, Refused::Change(_)) {
+                    outcome = self.request(ask, Target::Leader, until)?;
+                }
+                if matches!(outcome, Outcome::Refused(Refused::Change(_))) {
+                    return Ok(());
+                }
             }
         }
         match outcome {

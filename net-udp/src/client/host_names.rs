@@ -12,6 +12,7 @@ use super::error::ClientError;
 use super::servers::Servers;
 use crate::locked_state::lookups::{Lookups, Subject};
 use crate::peers::{HostLookups, NodeAddress, Resolver, usable};
+use crate::round_trip::UNMEASURED;
 
 pub(super) struct HostNames {
     /// The address of the client's socket.
@@ -75,6 +76,18 @@ impl HostNames {
         }
     }
 
+    /// Waits up to [`UNMEASURED`] until most servers have an IP address, so that a new client can
+    /// ask a majority for its cluster at once.
+    pub(super) fn await_most(&mut self, servers: &mut Servers, clock: &Clock, until: Time) {
+        let until = until.min(clock.now() + UNMEASURED);
+        while !servers.has_most_addresses()
+            && clock.now() < until
+            && (self.names(None).iter()).any(|name| self.lookups.is_running(name))
+        {
+            self.look_up(servers, clock, until.since(clock.now()));
+        }
+    }
+
     /// The error to return when no node has an IP address.
     fn failure(&self) -> ClientError {
         match self.failures.first_key_value() {
@@ -97,7 +110,7 @@ impl HostNames {
             let subject = Subject::Host(name.clone());
             self.lookups.finish(clock.now(), &subject, &found);
             match found {
-                Ok(found) => servers.on_resolved(clock.now(), name, &found),
+                Ok(found) => servers.on_resolved(&name, &found),
                 Err(why) => drop(self.failures.insert(name, (why.kind(), why.to_string()))),
             }
         }

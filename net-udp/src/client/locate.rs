@@ -18,10 +18,15 @@ impl Client {
     ///
     /// # Errors
     /// If there is no answer in time, or the node is not a member, or its address remains unknown.
-    pub(super) fn locate(&mut self, id: NodeId, until: Time) -> Result<(), ClientError> {
+    pub(super) fn locate(
+        &mut self,
+        id: NodeId,
+        target: Target,
+        until: Time,
+    ) -> Result<(), ClientError> {
         let mut retries = 0..RETRIES;
         loop {
-            let members = match self.request(AnyAsk::Members, Target::AddressOf(id), until)? {
+            let members = match self.request(AnyAsk::Members, target, until)? {
                 _ if self.requester.address(id).is_some() => return Ok(()),
                 Outcome::Members { members, .. } => members,
                 other => return Err(ClientError::of(other)),

@@ -2,19 +2,22 @@
 
 mod admission;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
 
 use biglock::lock::{OneshotReceiver, catch_panic, opaque_debug, promise};
-use biglock::{Clock, Outside, Time};
+use biglock::{Clock, NodeId, Outside, Time};
 use crossbeam_channel::{Receiver, Sender};
 
+use super::config::ClientConfig;
 use super::error::{ClientError, LastResponse};
+use crate::codec::cluster_tag::ClusterTag;
+use crate::peers::NodeAddress;
 use admission::{Admission, Waited};
 
 // The pool is generic over its client type, so it has no way to pass these values as arguments. It
@@ -24,6 +27,23 @@ thread_local! {
     static WAITED: Cell<Option<Waited>> = const { Cell::new(None) };
     /// The admission control state of the pool worker that is running on this thread.
     static ADMISSION: Cell<Admission> = const { Cell::new(Admission::INITIAL) };
+    /// The pool whose job this thread is running.
+    static POOL: RefCell<Option<Arc<QueueState>>> = const { RefCell::new(None) };
+}
+
+/// The cluster to which another client of this thread's pool has bound, if it has the same servers.
+/// Without this, a client that first runs after a restore would use the new cluster.
+pub(super) fn cluster_of(config: &ClientConfig) -> Option<ClusterTag> {
+    let found = POOL.try_with(|pool| pool.borrow().as_ref()?.cluster.get().cloned());
+    let (servers, tag) = found.ok()??;
+    (servers == config.listed()).then_some(tag)
+}
+
+/// Tells this thread's pool, if there is one, that a client has bound to a cluster.
+pub(super) fn share_cluster(config: &ClientConfig, tag: ClusterTag) {
+    if let Ok(Some(pool)) = POOL.try_with(|pool| pool.borrow().clone()) {
+        pool.cluster.get_or_init(|| (config.listed(), tag));
+    }
 }
 
 /// Returns the time budget for a client call that starts now. For the first call in a pool job,
@@ -56,6 +76,8 @@ pub(super) fn record_request<T>(
 /// A pool of clients that any number of async tasks can share. Each client has its own thread and
 /// runs one call at a time. Further calls wait in a queue, without occupying a thread.
 ///
+/// Clients with the same servers all stay with the cluster that the first of them has used.
+///
 /// Clones share the pool. When the last clone is dropped, the clients finish the calls that were
 /// not cancelled, and close their sessions.
 ///
@@ -81,22 +103,25 @@ pub struct ClientPool<C> {
     queue: Arc<QueueState>,
 }
 
-/// Queue statistics that a pool's callers and worker threads share.
+/// The state that a pool's callers and worker threads share.
 struct QueueState {
     clock: Clock,
     /// The number of calls that are queued or running.
     open: AtomicUsize,
     /// When the newest call was queued, in nanoseconds.
     newest: AtomicU64,
+    /// The servers of the first client that has bound to a cluster, and that cluster.
+    cluster: OnceLock<(Vec<(NodeId, NodeAddress)>, ClusterTag)>,
 }
 
 impl QueueState {
     fn new(clock: Clock) -> QueueState {
-        let (open, newest) = Default::default();
+        let (open, newest, cluster) = Default::default();
         QueueState {
             clock,
             open,
             newest,
+            cluster,
         }
     }
 
@@ -181,7 +206,9 @@ impl<C: Send + 'static> ClientPool<C> {
             // would be lost silently. So ignore its time in the queue, and give it the full
             // timeout.
             WAITED.set((!is_dropped).then(|| queue.waited(queued)));
+            POOL.set(Some(queue.clone()));
             let value = (!is_cancelled).then(|| catch_panic(|| call(client)));
+            POOL.set(None);
             queue.open.fetch_sub(1, Ordering::SeqCst);
             if let Some(Ok(value)) = value {
                 result.fulfill(outside, value);

@@ -11,6 +11,7 @@ use super::call::{Burst, Call, End};
 use super::config::ClientConfig;
 use super::error::{ClientError, LastResponse};
 use super::host_names::HostNames;
+use super::pool;
 use super::search::Target;
 use super::servers::Servers;
 use super::socket::AnySocket;
@@ -18,6 +19,7 @@ use super::state::ClientState;
 use super::system::{ClientSystem, is_of_another_machine};
 use super::unread::Unread;
 use crate::authentication::{Keys, Tickets};
+use crate::codec::cluster_tag::ClusterTag;
 use crate::codec::{AnyAsk, Outcome};
 
 /// The minimum read timeout to set on the socket.
@@ -76,6 +78,16 @@ impl Requester {
         let Requester { state, io, .. } = self;
         let (servers, clock) = (&mut state.servers, &io.socket.clock);
         let known = (io.names).await_address(servers, target.only(), clock, until)?;
+        if !state.binding.is_settled() {
+            match pool::cluster_of(&state.config) {
+                Some(tag) => state.binding.bind(tag),
+                None => {
+                    state.binding.choose(ClusterTag::UNKNOWN);
+                    io.names.await_most(servers, clock, until);
+                }
+            }
+        }
+        let was_bound = state.binding.bound_tag().is_some();
         state.choose_first_node(target, known);
         let request = state.next_request(ask)?;
         let mut call = Call::new(io.now(), state, request, target, until);
@@ -85,6 +97,9 @@ impl Requester {
         }
         let result = call.finish(io.now(), end);
         io.socket.flush(&mut state.outbox);
+        if let Some(tag) = state.binding.bound_tag().filter(|_| !was_bound) {
+            pool::share_cluster(&state.config, tag);
+        }
         result
     }
 
@@ -134,6 +149,9 @@ impl Io {
     /// to the call: a closed port, a retry timeout, or a burst of received datagrams.
     fn run(&mut self, call: &mut Call<'_>) -> End {
         loop {
+            if call.is_choosing() {
+                self.look_up(call.servers(), Duration::ZERO);
+            }
             if let Some(end) = call.advance(self.now()) {
                 return end;
             }

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use biglock::{NodeId, Time};
+use biglock::NodeId;
 
 use super::config::ClientConfig;
 use crate::codec::MemberInfo;
@@ -43,8 +43,6 @@ pub(super) struct Servers {
     /// Where the latest reply came from.
     source: Option<SocketAddr>,
     hosts: Hosts,
-    /// When each host name was last resolved.
-    resolved: BTreeMap<NodeAddress, Time>,
     /// Each node's candidate IP addresses, and which one is in use. `rebuild_routes` derives the
     /// candidates from the configured and learned addresses.
     routes: BTreeMap<NodeId, Route>,
@@ -65,7 +63,6 @@ impl Servers {
             scope: 0,
             source: None,
             hosts: Hosts::default(),
-            resolved: BTreeMap::new(),
             is_remote,
             routes: BTreeMap::new(),
         };
@@ -93,27 +90,40 @@ impl Servers {
         self.routes.values().any(|route| route.contains(address))
     }
 
-    /// All configured and learned addresses, including those not currently in use.
-    pub(super) fn all_addresses(&self) -> BTreeSet<SocketAddr> {
-        let learned = self.learned.values().copied();
-        self.listed_ips().chain(learned).collect()
-    }
-
     pub(super) fn is_listed(&self, address: SocketAddr) -> bool {
         self.listed_ips().any(|ip| ip == address)
     }
 
-    /// Whether `address` is one of the configured addresses. A host name counts only if it was
-    /// resolved after `since`, because an IP from an older lookup may now belong to someone else.
-    pub(super) fn is_still_listed(&self, address: SocketAddr, since: Time) -> bool {
-        self.listed.iter().any(|(_, listed)| {
-            let is_recent = self.resolved.get(listed).is_none_or(|at| *at > since);
-            is_recent && self.hosts.ips(listed).any(|ip| ip == address)
-        })
+    pub(super) fn listed_ips(&self) -> impl Iterator<Item = SocketAddr> {
+        self.listed.iter().flat_map(|(_, at)| self.hosts.ips(at))
     }
 
-    fn listed_ips(&self) -> impl Iterator<Item = SocketAddr> {
-        self.listed.iter().flat_map(|(_, at)| self.hosts.ips(at))
+    /// How many nodes the configuration names. A host name stands for one node per address, but the
+    /// IPv4 and the IPv6 addresses are assumed to belong to the same nodes.
+    pub(super) fn listed_count(&self) -> usize {
+        let count = |name: &NodeAddress| {
+            let (v4, v6): (Vec<_>, Vec<_>) = self.hosts.ips(name).partition(SocketAddr::is_ipv4);
+            v4.len().max(v6.len()).max(1)
+        };
+        let names = BTreeSet::from_iter(self.listed.iter().map(|(_, name)| name));
+        names.into_iter().map(count).sum()
+    }
+
+    /// Whether every configured host name has been resolved.
+    pub(super) fn has_all_addresses(&self) -> bool {
+        self.unresolved() == 0
+    }
+
+    /// Whether more than half of the configured servers have an address.
+    pub(super) fn has_most_addresses(&self) -> bool {
+        2 * self.unresolved() < self.listed_count()
+    }
+
+    fn unresolved(&self) -> usize {
+        let names = self.listed.iter().map(|(_, name)| name);
+        names
+            .filter(|name| self.hosts.ips(name).next().is_none())
+            .count()
     }
 
     /// Whether `address` is neither configured nor recorded as the source of a reply from the
@@ -148,11 +158,10 @@ impl Servers {
     }
 
     /// Stores the IP addresses that a lookup has found.
-    pub(super) fn on_resolved(&mut self, now: Time, name: NodeAddress, found: &[SocketAddr]) {
-        if self.hosts.insert(&name, found) {
+    pub(super) fn on_resolved(&mut self, name: &NodeAddress, found: &[SocketAddr]) {
+        if self.hosts.insert(name, found) {
             self.rebuild_routes();
         }
-        self.resolved.insert(name, now);
     }
 
     /// Records that node `id` replied from the address `from`, and assigns that address to the

@@ -17,12 +17,16 @@ const SHIFT: u32 = 32;
 const MAX: u64 = (1 << 31) - 1;
 
 /// A 31-bit form of a [`ClusterId`]. It is never 0, which stands for a request without a tag.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClusterTag(u64);
 
 impl ClusterTag {
     /// The tag used by a node or client that does not know its cluster ID.
     pub(crate) const UNKNOWN: ClusterTag = ClusterTag(1);
+
+    /// A tag that practically no cluster has. A node refuses a request with it at once, and so
+    /// reveals its own tag without doing anything else.
+    pub(crate) const FOREIGN: ClusterTag = ClusterTag(2);
 
     pub(crate) fn of(cluster: Option<ClusterId>) -> ClusterTag {
         cluster.map_or(ClusterTag::UNKNOWN, |id| ClusterTag(2 + id.0 % (MAX - 1)))

@@ -4,8 +4,13 @@ use std::collections::{BTreeSet, VecDeque};
 
 use biglock::Time;
 
+use crate::codec::{Outcome, Refused};
+
 /// How many recent membership changes and leadership transfers are remembered.
 const MAX_CHANGES: usize = 32;
+
+/// How many final outcomes of such requests are remembered.
+const MAX_OUTCOMES: usize = 256;
 
 /// Identifies a request as `(client ID, request ID)`.
 pub(crate) type RequestId = (u64, u64);
@@ -17,9 +22,30 @@ pub(crate) struct Requests {
     /// Recent requests for membership changes and leadership transfers, with when each was first
     /// seen.
     changes: VecDeque<(RequestId, Time)>,
+    /// The final outcomes of recent membership changes and leadership transfers. These requests
+    /// have no session, so a late duplicate would otherwise run again, and undo a later change.
+    outcomes: VecDeque<(RequestId, Outcome)>,
 }
 
 impl Requests {
+    /// Remembers the outcome of a membership change or leadership transfer, unless its client will
+    /// retry the request.
+    pub(crate) fn record_outcome(&mut self, id: RequestId, outcome: &Outcome) {
+        let is_final = match outcome {
+            Outcome::Refused(why) => *why != Refused::Removed,
+            other => matches!(other, Outcome::Changed | Outcome::Leads(_)),
+        };
+        if is_final && self.outcome_of(id).is_none() {
+            self.outcomes.truncate(MAX_OUTCOMES - 1);
+            self.outcomes.push_front((id, outcome.clone()));
+        }
+    }
+
+    pub(crate) fn outcome_of(&self, id: RequestId) -> Option<&Outcome> {
+        let found = self.outcomes.iter().find(|(other, _)| *other == id);
+        found.map(|(_, outcome)| outcome)
+    }
+
     /// Records a request for a membership change or leadership transfer. For a retry, returns when
     /// the request was first seen. For a new request, returns `None`.
     pub(crate) fn record_change(&mut self, id: RequestId, now: Time) -> Option<Time> {

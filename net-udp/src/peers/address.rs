@@ -67,8 +67,9 @@ impl NodeAddress {
         let found: Vec<SocketAddr> = match &self.0 {
             Kind::Ip(address) => vec![*address],
             Kind::Name { host, port } => {
-                let ask = |host: &str| (host, *port).to_socket_addrs();
-                look_up(host, ask)?.map(canonical).collect()
+                // Keep a final dot. Without it, the search list could lead to another cluster.
+                let found = (host.as_str(), *port).to_socket_addrs()?;
+                found.map(canonical).collect()
             }
         };
         if found.is_empty() {
@@ -101,15 +102,6 @@ impl NodeAddress {
             )))
         }
     }
-}
-
-/// Resolves `host` with `ask`, and retries without a trailing dot if that fails. Names in
-/// `/etc/hosts` have no trailing dot, and some resolvers match them literally.
-fn look_up<T>(host: &str, ask: impl Fn(&str) -> io::Result<T>) -> io::Result<T> {
-    ask(host).or_else(|why| match host.strip_suffix('.') {
-        Some(without_dot) => ask(without_dot).map_err(|_| why),
-        None => Err(why),
-    })
 }
 
 /// Normalizes an address so that it can be compared with a datagram's source address. An
@@ -252,16 +244,6 @@ mod tests {
             assert_eq!(parse(text).unwrap().to_string(), usual);
             assert_eq!(parse(text), parse(usual));
         }
-    }
-
-    #[test]
-    fn a_name_with_a_final_dot_is_also_looked_up_without_it() {
-        let ask = |host: &str| match host {
-            "a." | "a" | "b" => Ok(host.to_string()),
-            _ => Err(io::ErrorKind::NotFound.into()),
-        };
-        let found = ["a.", "b.", "c."].map(|host| look_up(host, ask).ok());
-        assert_eq!(found, [Some("a.".into()), Some("b".into()), None]);
     }
 
     #[test]

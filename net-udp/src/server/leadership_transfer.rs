@@ -49,8 +49,9 @@ impl Server {
                 self.transfer_terms.record(open.id, term);
                 Outcome::Busy
             }
-            // A plain refusal would claim that the request has had no effect.
-            Err(Outcome::Refused(_)) if lost_terms > 0 => failed,
+            // A plain refusal would claim that the request has had no effect, but the target
+            // may still get the request to campaign from an earlier attempt.
+            Err(Outcome::Refused(_)) if self.transfer_terms.has_begun(open.id) => failed,
             Err(outcome) => outcome,
         }
     }
@@ -70,6 +71,10 @@ impl TransferTerms {
             self.0.truncate(CAPACITY - 1);
             self.0.push_front((request, term));
         }
+    }
+
+    fn has_begun(&self, request: RequestId) -> bool {
+        self.0.iter().any(|(id, _)| *id == request)
     }
 
     /// The number of terms before `current` in which this request has started a transfer.

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 
 use biglock::raft::{Change, MAX_REPLY_BYTES};
 use biglock::{Applied, Config, MemoryStorage, NodeId, RestoreError, SessionRequest, StateMachine};
@@ -112,4 +112,38 @@ fn a_duplicated_change_counts_as_made() {
     client.change_members(Change::Remove(id)).unwrap();
     let (members, _) = client.members().unwrap();
     assert!(!members.contains_key(&id));
+}
+
+/// The network keeps a copy of each membership request, and delivers them all at the end.
+#[test]
+fn a_late_copy_neither_undoes_a_later_change_nor_makes_a_refused_one() {
+    let cluster = Cluster::start(1);
+    let (server, copies) = (
+        cluster.addresses[&NodeId(1)],
+        Arc::new(Mutex::new(Vec::new())),
+    );
+    let kept = copies.clone();
+    let network = FakeServer::relay(None, server, move |datagram| {
+        let is_change = |ask| matches!(ask, AnyAsk::Change(_) | AnyAsk::Move { .. });
+        if !datagram.is_reply && is_change(request(datagram.bytes).unwrap().ask) {
+            kept.lock().unwrap().push(datagram.bytes.to_vec());
+        }
+        datagram.forward();
+    });
+    let silent = [(); 3].map(|()| UdpSocket::bind(loopback()).unwrap());
+    let [first, mistyped, corrected] = [0, 1, 2].map(|at| silent[at].local_addr().unwrap());
+    let (mut client, id, address) = (client(&network), NodeId(4), first.to_string());
+    client.move_member(4, mistyped.to_string()).unwrap_err();
+    (client.change_members(Change::AddLearner { id, address })).unwrap();
+    client.move_member(4, mistyped.to_string()).unwrap();
+    let copies = copies.lock().unwrap().clone();
+    client.move_member(4, corrected.to_string()).unwrap();
+
+    let late = UdpSocket::bind(loopback()).unwrap();
+    late.set_read_timeout(Some(TIMEOUT)).unwrap();
+    for copy in copies {
+        late.send_to(&copy, server).unwrap();
+        late.recv(&mut [0; 1200]).unwrap();
+        assert_eq!(client.members().unwrap().0[&id].address, Some(corrected));
+    }
 }

@@ -55,10 +55,10 @@ fn a_client_notices_a_closed_port() {
         let attempt = |_| {
             let mut client = KvClient::connect(config.clone()).unwrap();
             client.get("a").unwrap_err();
-            arrivals.try_recv().ok()
+            let mut requests = arrivals.try_iter().flatten();
+            requests.any(|request| matches!(request.ask, AnyAsk::Read(_)))
         };
-        let request = (0..30).find_map(attempt).flatten();
-        assert!(matches!(request.unwrap().ask, AnyAsk::Read(_)));
+        assert!((0..30).any(attempt));
     }
 }
 

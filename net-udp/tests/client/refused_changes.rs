@@ -134,8 +134,13 @@ fn a_refused_move_counts_as_made_only_if_the_member_has_the_address() {
 fn a_learner_reported_as_behind_is_a_voter_if_the_members_show_it() {
     let promote = |voter, timeout| {
         let address = None;
-        let fake = lists(Some(MemberInfo { voter, address }), |_, _| {
-            vec![Outcome::Refused(Refused::CatchingUp { entries: 7 })]
+        let mut is_first = true;
+        let fake = lists(Some(MemberInfo { voter, address }), move |_, _| {
+            let why = match std::mem::take(&mut is_first) || !voter {
+                true => Refused::CatchingUp { entries: 7 },
+                false => Refused::Change(BadChange::NoDifference(FOUR)),
+            };
+            vec![Outcome::Refused(why)]
         });
         client(&fake, 1, timeout).change_members(Change::Promote(FOUR))
     };

@@ -3,6 +3,7 @@
 
 mod backup_errors;
 mod binding;
+mod choice;
 mod long_answers;
 mod near_timeout;
 mod network;

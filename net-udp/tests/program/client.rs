@@ -16,14 +16,14 @@ fn keys_survive_a_crash_of_all_nodes() {
     cluster.expect(&["cas", "b", "new"], "");
     cluster.expect(&["get", "a"], "12\n");
     let wrong = cluster.run(&["cas", "a", "3", "--expect=1"]);
-    wrong.failed_with(&["nothing was changed", "\"12\""]);
+    wrong.exited_with(4, &["nothing was changed", "\"12\""]);
     let wrong = cluster.run(&["cas", "a", "3"]);
-    wrong.failed_with(&["nothing was changed", "without --expect"]);
+    wrong.exited_with(4, &["nothing was changed", "without --expect"]);
     cluster.expect(&["cas", "a", "3", "--expect=12"], "");
     cluster.expect(&["delete", "b"], "");
     cluster
         .run(&["get", "b"])
-        .failed_with(&["key \"b\" does not exist"]);
+        .exited_with(3, &["key \"b\" does not exist"]);
     // From here on, the log of one node begins with a snapshot.
     let taken = cluster.run(&["snapshot", "2"]);
     taken.succeeded();
@@ -98,7 +98,7 @@ fn a_snapshot_right_after_a_start_waits_for_the_state() {
     let waits = cluster.node(2, 1, &["--join"]);
     let two = format!("--servers=2={}", cluster.addresses[1]);
     let nothing = "it has applied no entry yet";
-    run_until(&["snapshot", &two, "--timeout-ms=200"], nothing).failed_with(&[nothing]);
+    run_until(&["snapshot", &two, "--timeout-ms=200"], nothing).exited_with(6, &[nothing]);
     drop(waits);
 }
 
@@ -129,7 +129,7 @@ fn a_node_is_added_leads_and_another_is_removed() {
         &format!("--servers={}", cluster.servers(3)),
         "--timeout-ms=2000",
     ]);
-    early.failed_with(&["cannot add node 4", "--join --id 4"]);
+    early.exited_with(6, &["cannot add node 4", "--join --id 4"]);
     // With the address of another node, nothing is added.
     let wrong = format!("4={}", cluster.addresses[2]);
     let wrong = cluster.run(&["members", "add", &wrong]);
@@ -181,7 +181,7 @@ fn a_node_is_added_leads_and_another_is_removed() {
     assert!(
         unknown
             .stderr
-            .contains("node 9 is not a member: nothing was"),
+            .contains("node 9 is not a member: it was already removed"),
         "{unknown:?}"
     );
     assert_eq!(unknown.stdout.lines().count(), 4, "{unknown:?}");
@@ -253,7 +253,7 @@ fn a_cluster_that_cannot_be_reached_is_reported() {
     deaf.connect(addr).expect("it can be connected");
     let servers = format!("--servers=1={addr}");
     let put = run(&["put", "a", "1", &servers, "--timeout-ms=200"]);
-    put.failed_with(&["cannot put \"a\"", "no node responded", "check that"]);
+    put.exited_with(6, &["cannot put \"a\"", "no node responded", "check that"]);
     assert!(
         !put.stderr.contains("may have run"),
         "no session was opened: {put:?}"
@@ -308,7 +308,7 @@ fn a_node_that_is_down_does_not_prevent_snapshots_of_the_others() {
     let servers = format!("--servers={}", cluster.servers(3));
     cluster.nodes.remove(0);
     let taken = run(&["snapshot", &servers, "--timeout-ms=2000"]);
-    taken.failed_with(&["cannot take a snapshot of node 1"]);
+    taken.exited_with(6, &["cannot take a snapshot of node 1"]);
     let nodes = taken
         .stdout
         .lines()
@@ -364,7 +364,7 @@ fn nodes_and_commands_share_a_key_file() {
         &["status", at, "--timeout-ms=100"][..],
         &["status", at, &other],
     ] {
-        run(wrong).failed_with(&["no answer", "has the same keys"]);
+        run(wrong).exited_with(6, &["no answer", "has the same keys"]);
     }
     let servers = format!("--servers=1={at}");
     run(&["get", "a", &servers, "--timeout-ms=200"])

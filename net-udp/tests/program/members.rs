@@ -87,7 +87,7 @@ fn a_node_that_was_removed_while_it_was_down_is_notified() {
         &["put", "a", "2", &known, "--timeout-ms=1000"],
         "was removed",
     );
-    put.failed_with(&["node 3 was removed from the cluster"]);
+    put.exited_with(5, &["node 3 was removed from the cluster"]);
     // A client that also knows a member uses that one.
     let both = servers(&[(3, &at), (1, &cluster.addresses[0])]);
     run(&["put", "a", "2", &both, "--timeout-ms=30000"]).succeeded();
@@ -139,7 +139,7 @@ fn a_needed_voter_is_removed_by_force() {
         &known,
         "--timeout-ms=1000",
     ];
-    run(&remove).failed_with(&["no answer within 1s"]);
+    run(&remove).exited_with(5, &["no answer within 1s"]);
     let three = cluster.node(3, 3, &[]);
     cluster.nodes.push(three);
     cluster.expect(&["put", "a", "3"], "");

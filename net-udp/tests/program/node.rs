@@ -250,14 +250,14 @@ fn status_prints_the_state_of_a_node() {
 
     // A node of another cluster does not respond.
     let other = run(&["status", &addr, "--cluster=8", "--timeout-ms=200"]);
-    other.failed_with(&[&addr, "no answer", "cluster 8"]);
+    other.exited_with(6, &[&addr, "no answer", "cluster 8"]);
 
     // The node has received datagrams by now, and still exits without a message.
     node.signal(Signal::INT);
     let ended = node.ended();
     ended.succeeded();
     assert_eq!(ended.stderr, "");
-    run(&["status", &addr, "--timeout-ms=200"]).failed_with(&[&addr]);
+    run(&["status", &addr, "--timeout-ms=200"]).exited_with(6, &[&addr]);
 }
 
 #[test]

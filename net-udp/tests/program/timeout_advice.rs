@@ -12,7 +12,6 @@ use crate::process::{Ended, run_until};
 
 const LIST_ALL: &str = "list them too, so that a read can avoid a node that lags behind or is down";
 const SEE_LOG: &str = "a node may have exited, in which case its log names the cause";
-const DETAILED: &str = "--detailed-exit-codes";
 
 /// The commands that begin with a read, except `backup`. Each stops at that read if it times out,
 /// so nothing is sent to the address in `add` and `move`.
@@ -89,12 +88,9 @@ fn a_read_with_one_address_advises_listing_all_nodes() {
         (silent.peers.clone(), "no node responded", 6),
     ] {
         for read in READS {
-            let ended = time_out(&[read, &[DETAILED]].concat(), &servers, cause);
+            let ended = time_out(read, &servers, cause);
             check(ended, status, Some(LIST_ALL));
         }
-        let get = time_out(&["get", "a"], &servers, cause);
-        check(get, status, Some(LIST_ALL));
-        check(time_out(&["list"], &servers, cause), 1, Some(LIST_ALL));
     }
 }
 
@@ -103,7 +99,7 @@ fn a_read_with_several_addresses_gets_no_advice() {
     let (lagging, silent) = (lagging_node(), Silent::nodes(&[2]));
     let servers = format!("1={},{}", lagging.address, silent.peers);
     for read in READS.into_iter().chain([&["backup", "-"][..]]) {
-        let ended = time_out(&[read, &[DETAILED]].concat(), &servers, "has the request");
+        let ended = time_out(read, &servers, "has the request");
         check(ended, 6, None);
     }
     let in_two_flags = ["get", "a", "--servers", &silent.peers];
@@ -122,41 +118,34 @@ fn other_requests_with_one_address_get_no_advice() {
         // The read of the members succeeds, and then the change times out.
         (&["members", "remove", "1"], "may have run"),
     ] {
-        let ended = time_out(&[args, &[DETAILED]].concat(), &servers, cause);
+        let ended = time_out(args, &servers, cause);
         check(ended, 6, None);
     }
 }
 
 #[test]
 fn a_backup_whose_node_falls_silent_points_to_the_log() {
-    for (flags, status) in [(&[][..], 1), (&[DETAILED], 6)] {
-        // The node begins the snapshot, and then answers nothing more.
-        let mut has_begun = false;
-        let node = fake_node(move |ask| match ask {
-            _ if has_begun => None,
-            AnyAsk::Members => Some(members()),
-            _ => {
-                has_begun = true;
-                Some(Outcome::Busy)
-            }
-        });
-        let args = [&["backup", "-"], flags].concat();
-        let ended = time_out(&args, node.address, "no node responded");
-        check(ended, status, Some(SEE_LOG));
-    }
+    // The node begins the snapshot, and then answers nothing more.
+    let mut has_begun = false;
+    let node = fake_node(move |ask| match ask {
+        _ if has_begun => None,
+        AnyAsk::Members => Some(members()),
+        _ => {
+            has_begun = true;
+            Some(Outcome::Busy)
+        }
+    });
+    let ended = time_out(&["backup", "-"], node.address, "no node responded");
+    check(ended, 6, Some(SEE_LOG));
     let silent = Silent::nodes(&[1, 2]);
-    let ended = time_out(
-        &["backup", "-", DETAILED],
-        &silent.peers,
-        "no node responded",
-    );
+    let ended = time_out(&["backup", "-"], &silent.peers, "no node responded");
     check(ended, 6, Some(SEE_LOG));
 }
 
 #[test]
 fn a_backup_through_a_lagging_node_advises_listing_all_nodes() {
     let node = lagging_node();
-    let ended = time_out(&["backup", "-", DETAILED], node.address, "has the request");
+    let ended = time_out(&["backup", "-"], node.address, "has the request");
     check(ended, 6, Some(LIST_ALL));
 }
 
@@ -166,6 +155,6 @@ fn a_backup_from_a_busy_node_gets_no_advice() {
         AnyAsk::Members => Some(members()),
         _ => Some(Outcome::Busy),
     });
-    let args = ["backup", "-", "--snapshot-timeout-ms=200", DETAILED];
+    let args = ["backup", "-", "--snapshot-timeout-ms=200"];
     check(time_out(&args, node.address, "node 1 is busy"), 6, None);
 }

@@ -29,7 +29,7 @@ impl Move {
         // Otherwise node 1 could still be the leader, and accept the change before it steps down.
         moving.restart_node_1(moving.cluster.servers(2));
         let announced = moving.announce("--timeout-ms=3000");
-        announced.failed_with(&["cannot move node 2", "within 3s"]);
+        announced.exited_with(6, &["cannot move node 2", "within 3s"]);
         moving
     }
 

@@ -73,7 +73,7 @@ fn a_level_in_the_filter_turns_the_warnings_of_a_running_node_off() {
         let node = Program::start(command.env("RUST_LOG", filter));
         node.line(&["started"]);
         // The node handles the request without a key before the one that it answers.
-        run(&["status", address, "--timeout-ms=100"]).failed_with(&["no answer"]);
+        run(&["status", address, "--timeout-ms=100"]).exited_with(6, &["no answer"]);
         status(&[address, &keys]).succeeded();
         node.signal(Signal::TERM);
         let log = node.ended().stderr;

@@ -552,7 +552,13 @@ impl Write for Open {
             .filter(|_| offset > 0 || data.len() > SECTOR)
         {
             let mut torn = disk.state.clone();
-            torn.write(file, offset, &data[..data.len() / 2]);
+            let half = data.len() / 2;
+            // A real tear leaves no partial sector, so a power failure must not preserve one.
+            let whole_sectors = half.saturating_sub((offset + half) % SECTOR);
+            if whole_sectors > 0 {
+                torn.write(file, offset, &data[..whole_sectors]);
+            }
+            write(&mut torn.files[file], offset, &data[..half]);
             steps.push(torn);
         }
         disk.state.write(file, offset, data);

@@ -64,10 +64,12 @@ impl SnapshotFiles {
         self.files().damaged = index;
     }
 
-    /// From now on, the check of the files reports a loss that a snapshot would repair.
+    /// From now on, the check of the files reports a lost file of the log, or a lost snapshot.
     #[doc(hidden)]
-    pub fn report_loss(&self) {
-        self.files().lost = Some(LostFiles::default());
+    pub fn report_loss(&self, is_of_log: bool) {
+        let mut lost = LostFiles::default();
+        (lost.has_log, lost.lacks_snapshot) = (is_of_log, !is_of_log);
+        self.files().lost = Some(lost);
     }
 
     /// Limits the size of new snapshots to `room` bytes. A larger snapshot fails with a disk-full

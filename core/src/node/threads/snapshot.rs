@@ -4,10 +4,10 @@ use std::io::{self, Write};
 
 use super::stop::StopOnPanic;
 use super::{NodeThreads, WaitOrStop};
-use crate::Outside;
 use crate::lock::WaitState;
 use crate::node::work::snapshot_data::stored_length;
 use crate::node::{Stopped, WaiterKind};
+use crate::{Outside, StorageError};
 
 /// The snapshot thread checks whether the node has stopped each time it has written this many
 /// bytes.
@@ -28,12 +28,14 @@ impl NodeThreads {
     #[doc(hidden)]
     pub fn snapshot_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
         let monitor = &self.monitor;
-        let (frozen, is_repair) = monitor.enter(outside, "take a frozen state", |section| {
-            section.wait_or_stop(WaiterKind::Snapshot, "a frozen state", |state, _| {
-                WaitState::ready_if(state.has_frozen(), None)
+        let (frozen, is_repair, current) =
+            monitor.enter(outside, "take a frozen state", |section| {
+                section.wait_or_stop(WaiterKind::Snapshot, "a frozen state", |state, _| {
+                    WaitState::ready_if(state.has_frozen(), None)
+                })?;
+                let current = section.raft.snapshot().map(|snapshot| snapshot.last);
+                Ok((section.take_frozen(), section.is_repairing(), current))
             })?;
-            Ok((section.take_frozen(), section.is_repairing()))
-        })?;
         let (Some(mut frozen), Some(store)) = (frozen, self.snapshot_store()) else {
             return Ok(());
         };
@@ -52,7 +54,10 @@ impl NodeThreads {
             // missing snapshot in the log would stop the node.
             written = written.and_then(|length| store.open(head.last).map(|_| length));
             // The node survives this failure, so no restart will delete what it has left behind.
-            if written.is_err() {
+            // A save that ran out of space has left nothing, and the current snapshot's own file
+            // may have been put back meanwhile.
+            let is_kept = |why: &StorageError| why.lacks_room() && current == Some(head.last);
+            if written.as_ref().is_err_and(|why| !is_kept(why)) {
                 store.discard_unrecorded(head.last);
             }
         }

@@ -7,4 +7,5 @@ pub(crate) mod recovery;
 pub(super) mod replayed;
 pub(crate) mod segment;
 pub(crate) mod state;
+pub(crate) mod tail;
 pub(crate) mod write_numbers;

@@ -2,19 +2,18 @@
 //! to such a file still succeed, but a restart would not find them.
 //!
 //! A cleanup job may hit all members at once, and their memory then holds the last copy. A node
-//! that keeps running saves that copy with a snapshot, which it takes after its next write. So
-//! while `biglock.writes` is in place, a lost file alone does not stop the node.
+//! that keeps running saves that copy at once, with a snapshot and a batch that restates the rest
+//! of its log. So while `biglock.writes` is in place, a lost file alone does not stop the node.
 //!
 //! | lost file | reaction |
 //! |---|---|
 //! | the directory or `biglock.writes` | the node stops, since another process could start there |
-//! | the active segment | a warning; the next write starts a new segment |
-//! | an older segment that a restart needs, or the snapshot | a warning, until the next snapshot |
-//! | the identity | a warning; it is rewritten after the next snapshot's record |
+//! | the active segment | a warning until that repair; any write starts a new segment |
+//! | an older segment that a restart needs, the snapshot or the identity | a warning until then |
 //! | a file with a temporary name, such as `log.next` | it is written again if its rename fails |
 //! | an obsolete file, the command notes or `lock` | none |
 //!
-//! A write still fails if the active segment is deleted and no new one can be created. It also
+//! An ordinary write fails if the active segment is deleted and no new one can be created. It also
 //! fails if a new snapshot is deleted in the moment before its record, because that record would
 //! make the remaining files obsolete. And a leader that cannot read a deleted file for a follower
 //! counts that as corruption, which stops the node if it keeps recurring.
@@ -38,13 +37,22 @@ pub(super) use needed::{Loss, NeededFile, NeededSegment};
 pub(super) use watch::{FileWatch, IdentityFile};
 use watch::{Finding, Report, all_are_intact};
 
-/// Checks the directory and the files that a restart needs, but only some of a long log's segments.
+/// How many of a long log's older segments a check looks at.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    /// The node times a check like a single disk operation, and a long log has hundreds of
+    /// segments, so the periodic checks take them in turn.
+    Sample,
+    All,
+}
+
+/// Checks the directory and the files that a restart needs.
 /// An I/O error other than a missing file does not prove that data is lost, so it only withholds
 /// the all-clear.
-pub(super) fn check(shared: &Shared) -> Result<Option<LostFiles>, StorageError> {
+pub(super) fn check(shared: &Shared, scope: Scope) -> Result<Option<LostFiles>, StorageError> {
     let folder = &*shared.folder;
     let expected = shared.enter("find the current files", |state| {
-        (!state.closed).then(|| (state.watch.begin_check(), state.watch.knows_of_loss()))
+        (!state.closed).then(|| (state.watch.begin_check(scope), state.watch.knows_of_loss()))
     });
     let Some((files, knows_of_loss)) = expected else {
         return Ok(None);
@@ -65,9 +73,9 @@ pub(super) fn check(shared: &Shared) -> Result<Option<LostFiles>, StorageError> 
     }
     // A node with `WithSnapshotFiles` keeps running if the snapshot directory is deleted, but it
     // cannot save a snapshot until the operator has created that directory again.
-    let lacks_snapshot = |found: &Finding| matches!(found, (NeededFile::Snapshot(_), Ok(Some(_))));
-    let lacks_directory = findings.iter().any(lacks_snapshot)
-        && folder.names().is_err_and(|error| is_missing(&error));
+    let is_lost_snapshot = |it: &Finding| matches!(it, (NeededFile::Snapshot(_), Ok(Some(_))));
+    let lacks_snapshot = findings.iter().any(is_lost_snapshot);
+    let lacks_directory = lacks_snapshot && folder.names().is_err_and(|error| is_missing(&error));
     let (report, lost) = shared.enter("record lost files", |state| {
         if state.closed {
             return (None, None);
@@ -75,7 +83,8 @@ pub(super) fn check(shared: &Shared) -> Result<Option<LostFiles>, StorageError> 
         let watch = &mut state.watch;
         let report = watch.end_check(&findings);
         let lost = LostFiles {
-            active_segments: watch.lost_active_segments,
+            has_log: watch.has_log(),
+            lacks_snapshot,
             lacks_directory,
         };
         (report, watch.has_warned().then_some(lost))
@@ -114,11 +123,10 @@ fn describe(folder: &dyn Folder, report: &Report, lacks_directory: bool) -> Stri
         ""
     };
     format!(
-        "{} was {how} or emptied while the node used it{others}. Do not stop or restart this node: \
-         its memory may hold the only copy of the data. Stop whatever changes the files, make sure \
-         of free disk space, {create}and commit any write, so that the node takes a snapshot. \
-         Repeat the write until the node reports the repair. With a `SnapshotStore` of your own, \
-         also call `Node::snapshot` after each write",
+        "{} was {how} or emptied while the node used it{others}. The node now saves its data \
+         again. Do not stop it until it reports the repair, because its memory may hold the only \
+         copy. Stop whatever changes the files, {create}and make sure of free disk space. With a \
+         `SnapshotStore` of your own, commit a write and call `Node::snapshot`",
         folder.path(&file.name()).display()
     )
 }

@@ -6,6 +6,7 @@ use biglock_raft::NodeId;
 
 use super::error::{REPLACE, failed, unreadable};
 use super::files::{Folder, RealFolder, is_missing};
+use super::log::recovery::Recovered;
 use super::log::segment;
 use super::log::write_numbers::{self, LastWrites, WriteNumbers};
 use super::shared::Shared;
@@ -21,6 +22,19 @@ fn is_log(name: &str) -> bool {
 fn has_log(folder: &dyn Folder) -> Result<bool, StorageError> {
     let names = folder.names().map_err(unreadable(&folder.path("")))?;
     Ok(names.iter().any(|name| is_log(name)))
+}
+
+/// Whether the log is in a format that has always come with `biglock.writes`.
+pub(super) fn had_write_numbers(folder: &dyn Folder) -> Result<bool, StorageError> {
+    let names = folder.names().map_err(unreadable(&folder.path("")))?;
+    Ok(!names.iter().any(|name| name == redb_import::DATABASE))
+}
+
+/// Whether a node has used this log. A crash while the directory is created leaves an empty log,
+/// and no identity.
+pub(super) fn has_run(folder: &dyn Folder, log: &Recovered) -> Result<bool, StorageError> {
+    let names = folder.names().map_err(unreadable(&folder.path("")))?;
+    Ok(log.state.now.writes > 0 || names.iter().any(|name| name == identity::FILE))
 }
 
 /// Fails if the directory is missing or has none of a node's files. This runs before the directory

@@ -34,6 +34,7 @@ use biglock_raft::{Entry, HardState, Members, NodeId, Position, Suffix, Term};
 use super::error::{other_owner, refused, unknown_format, unreadable, unwritable};
 use super::files::{Folder, RealFolder};
 use super::log::record::{self, HEADER};
+use super::log::recovery;
 use super::log::replayed::compact_clones;
 use super::log::segment::{self, Segment};
 use super::log::state::{Change, State};
@@ -91,7 +92,7 @@ pub fn salvage_in(
         return Ok(None);
     }
     let (_, last) = WriteNumbers::open(folder.clone()).map_err(unreadable(path))?;
-    let acknowledged = last.map_or(0, |last| last.acknowledged);
+    let acknowledged = last.as_ref().map_or(0, |last| last.acknowledged);
     if log.writes < acknowledged {
         log.record_gap("the end of the log", log.writes + 1, acknowledged);
     }
@@ -100,7 +101,15 @@ pub fn salvage_in(
         log.damage.push("all files of the log".into());
     }
     if log.damage.is_empty() && log.is_complete() {
-        return Ok(None);
+        let shared = Shared::new(folder.clone(), sizes, Clock::monotonic());
+        let has_corrupt_end = !segments.is_empty()
+            && recovery::read(&shared, &segments, id).is_ok_and(|read| {
+                write_numbers::check(path, &read.state.now, last.as_ref(), read.tail).is_err()
+            });
+        if !has_corrupt_end {
+            return Ok(None);
+        }
+        log.record_gap("the end of the log", log.writes + 1, log.writes + 1);
     }
     let entries = log.runs.iter().rev().find_map(|run| run.after(base));
     let entries = entries.unwrap_or_default();

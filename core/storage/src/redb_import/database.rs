@@ -18,6 +18,7 @@ use super::tables::{self, Problem};
 use crate::StorageError;
 use crate::disk::error::{REPLACE, damaged, failed, refused};
 use crate::disk::files::read_write;
+use crate::disk::log::tail::Cause;
 use crate::disk::log::write_numbers::{self, LastWrites};
 
 /// The size of redb's cache, in bytes. Its default would be a gigabyte.
@@ -69,7 +70,12 @@ fn contents(path: &Path, id: NodeId, last: Option<&LastWrites>) -> Result<OldCon
     drop(database);
 
     let went_back = before.root() != Header::read(&overlay)?.root();
-    let dropped = write_numbers::check(path, &state.now, last, went_back);
+    let dropped = write_numbers::check(
+        path,
+        &state.now,
+        last,
+        went_back.then_some(Cause::MissingPart),
+    );
     let dropped = dropped.map_err(Problem::Damaged)?;
     if went_back && !before.in_use() {
         let what = "its last write is not whole, though it was closed properly";

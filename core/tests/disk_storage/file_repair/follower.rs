@@ -31,6 +31,8 @@ pub struct Snapshots {
     pub fate: Option<Fate>,
     /// How many snapshots the node has begun to save.
     pub attempts: usize,
+    /// Whether a new log segment does not fit either.
+    pub is_log_full: bool,
     fails_next_fsync: bool,
 }
 
@@ -82,6 +84,9 @@ impl Folder for Directory {
                 Some(Fate::NoRoom) => return Err(io::ErrorKind::StorageFull.into()),
                 _ => {}
             }
+        }
+        if name.starts_with("log") && self.snapshots().is_log_full {
+            return Err(io::ErrorKind::StorageFull.into());
         }
         self.disk.create(name)
     }
@@ -183,6 +188,11 @@ impl Follower {
     pub fn assert_repaired(&mut self, directory: &Directory) {
         self.pass_seconds(1);
         assert!(!self.shows_loss(), "no all-clear");
+        self.assert_saved(directory);
+    }
+
+    /// Checks that a power failure would lose nothing.
+    pub fn assert_saved(&self, directory: &Directory) {
         let disk = FakeDisk::new(directory.disk.state().crashed(|_, _| false));
         assert!(disk.file("identity.biglock").is_some());
         let stored = open_fake(&disk).load(&Outside::caller()).unwrap();

@@ -44,14 +44,11 @@ pub fn run(command: &Command) -> anyhow::Result<ExitCode> {
         Command::Snapshot(args) => snapshot::snapshot(args),
         Command::Backup(args) => backup::backup(args),
     };
-    let mut result = result.inspect_err(|why| cluster.explain_no_leader(why));
+    let result = result.inspect_err(|why| cluster.explain_no_leader(why));
     if command.writes() {
-        result = result.map_err(errors::of_write);
+        return result.map_err(errors::of_write);
     }
-    match command {
-        Command::Get(_) => cluster.exit_codes.apply_to_get(result),
-        _ => cluster.exit_codes.apply(result),
-    }
+    result
 }
 
 impl Command {

@@ -22,8 +22,6 @@ use warning_printer::WarningPrinter;
 fn warnings() -> Targets {
     Targets::new()
         .with_target("biglock", LevelFilter::WARN)
-        // Hide the storage's warning about a torn write, which is normal after a crash.
-        .with_target("biglock::node::storage::redb", LevelFilter::OFF)
         // Hide the transport's configuration warnings, because the binary does its own checks.
         .with_target("biglock_udp::transport::config", LevelFilter::OFF)
 }

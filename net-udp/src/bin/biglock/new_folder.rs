@@ -205,9 +205,9 @@ fn sync(folder: &Path) -> io::Result<()> {
 /// Where the terms of a new cluster begin.
 #[derive(Debug, clap::Args)]
 pub struct NewTerms {
-    /// Start the new cluster's terms above this one. If you use terms as fencing tokens, pass the
-    /// highest one ever issued. Do not pass the Unix time instead: a new cluster skips up to 2^26
-    /// terms, so a later restore or recovery could end up with lower terms
+    /// Start the new cluster's terms above this one. They come from the clock, so this is needed
+    /// only if terms are your fencing tokens, and the clock is behind or an earlier restore had
+    /// this flag. Pass the highest token ever issued
     #[arg(long, value_name = "TERM", value_parser = term)]
     above_term: Option<Term>,
 }

@@ -1,7 +1,7 @@
 //! Helpers for printing the results and errors of the subcommands.
 
 use std::fmt;
-use std::io::{self, BufWriter, StdoutLock, Write};
+use std::io::{self, BufWriter, IsTerminal, Write};
 
 use anyhow::anyhow;
 use biglock_udp::ClientError;
@@ -21,12 +21,32 @@ pub fn or_force(result: Result<(), ClientError>) -> anyhow::Result<()> {
 /// Prints what `write` produces to standard output, in one call unless it is very long. A reader
 /// such as `grep -q` closes the pipe at its first match, so a second call would sometimes fail, and
 /// with it a script that uses `pipefail`.
-pub fn print_report(
-    write: impl FnOnce(&mut BufWriter<StdoutLock<'_>>) -> io::Result<()>,
-) -> io::Result<()> {
+///
+/// A terminal gets control characters as escapes, because stored text could otherwise redraw the
+/// screen. A pipe or a file gets the exact bytes.
+pub fn print_report(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
     let mut out = BufWriter::with_capacity(SHORT_REPORT, io::stdout().lock());
-    write(&mut out)?;
+    if io::stdout().is_terminal() {
+        let mut report = Vec::new();
+        write(&mut report)?;
+        out.write_all(escape_controls(&String::from_utf8_lossy(&report)).as_bytes())?;
+    } else {
+        write(&mut out)?;
+    }
     out.flush()
+}
+
+/// Escapes control characters as JSON does, so JSON stays valid. Keeps tabs and line breaks.
+fn escape_controls(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for (at, c) in text.char_indices() {
+        if c.is_control() && !matches!(c, '\n' | '\t') && !text[at..].starts_with("\r\n") {
+            escaped += &format!("\\u{:04x}", u32::from(c));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
 }
 
 /// Prints `text` and a newline as one [report](print_report).
@@ -45,4 +65,15 @@ pub fn print_json(result: &impl Serialize) -> anyhow::Result<()> {
 /// Prints a note to standard error, because standard output is reserved for the result.
 pub fn note(text: fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "biglock: {text}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_tabs_and_line_breaks_reach_a_terminal_as_control_characters() {
+        let escaped = escape_controls("é\t\r\n\n|\r\x1b\u{9b}\x7f\0");
+        assert_eq!(escaped, "é\t\r\n\n|\\u000d\\u001b\\u009b\\u007f\\u0000");
+    }
 }

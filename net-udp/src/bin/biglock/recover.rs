@@ -87,7 +87,7 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     })
 }
 
-fn print_result(out: &mut impl Write, found: Found, id: NodeId, into: &Path) -> io::Result<()> {
+fn print_result(out: &mut dyn Write, found: Found, id: NodeId, into: &Path) -> io::Result<()> {
     let Found {
         cluster,
         members,
@@ -142,7 +142,7 @@ fn print_result(out: &mut impl Write, found: Found, id: NodeId, into: &Path) -> 
     Ok(())
 }
 
-fn print_losses(out: &mut impl Write, salvaged: &Salvaged) -> io::Result<()> {
+fn print_losses(out: &mut dyn Write, salvaged: &Salvaged) -> io::Result<()> {
     for part in &salvaged.damage {
         writeln!(out, "damaged         {part}")?;
     }
@@ -239,7 +239,8 @@ fn make_single(
     if let Some(notes) = disk_parts::read_command_notes(&args.data) {
         save_notes(folder, &recovered_notes(&notes, original, copy, last.index))?;
     }
-    let batch = only_member(&stored, registry.as_ref(), (id, copy), args.terms.above());
+    let terms = (args.terms.above(), biglock::Clock::since_1970());
+    let batch = only_member(&stored, registry.as_ref(), (id, copy), terms);
     storage.write(&outside, batch)?;
     Ok(Found {
         cluster: registry.map(|registry| registry.cluster),
@@ -271,7 +272,7 @@ fn without_file(sentence: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use biglock::{Stored, Term};
+    use biglock::Stored;
     use clap::{Args as _, FromArgMatches};
 
     use super::*;
@@ -283,7 +284,7 @@ mod tests {
             let outside = Outside::claim("test");
             let mut storage = DiskStorage::create(&folder, id).unwrap();
             let own = storage.identity(&outside).unwrap().unwrap().folder;
-            let batch = only_member(&Stored::default(), None, (id, own), Term(0));
+            let batch = only_member(&Stored::default(), None, (id, own), Default::default());
             storage.write(&outside, batch).unwrap();
         }
         let data = format!("--data={}", folder.path().display());

@@ -2,6 +2,8 @@
 
 mod overload;
 
+use biglock::SessionReply;
+
 use super::receive::Arrived;
 use super::*;
 use crate::ClientConfig;

@@ -2,14 +2,13 @@
 //!
 //! The client has a session in a cluster of three, and was served by node 2. Then the address of
 //! that node gets an [`Owner`], and the other two get a [`Condition`]. The client repeats one call.
-//! It must keep its cluster and its session while that shows a leader. Otherwise it must move, but
-//! only to another cluster at a listed address, and only after half a second.
+//! It must keep its cluster and its session, however long that cluster is gone.
 
 use std::time::Duration;
 
 use biglock::{NodeId, Time};
 use biglock_doubles::sweep;
-use biglock_udp::{Client, ClientError};
+use biglock_udp::{Client, ClientError, LastResponse};
 
 use super::network::{Network, Nodes, Site, address, listing};
 use super::node::{NO_IDENTITY, Node, State};
@@ -131,7 +130,6 @@ fn a_client_with_a_learned_address_believes_the_right_cluster() {
     check(cells(ms(10_000), Known::Learned));
 }
 
-/// No call lasts for half a second, and a pause shows nothing about the own cluster.
 #[test]
 fn a_client_with_a_short_timeout_believes_the_right_cluster() {
     let all = [Known::Listed, Known::ByName, Known::Learned].map(|known| cells(ms(400), known));
@@ -139,15 +137,6 @@ fn a_client_with_a_short_timeout_believes_the_right_cluster() {
     // These cells take longest. One call of each target suffices for the other kinds of address.
     let one_of_each = [Call::Command, Call::Read, Call::Snapshot];
     all.retain(|cell| cell.known == Known::Listed || one_of_each.contains(&cell.call));
-    check(all);
-}
-
-/// Not all rounds of queries fit into one call.
-#[test]
-fn a_client_with_a_timeout_of_milliseconds_believes_the_right_cluster() {
-    let mut all = cells(ms(20), Known::Listed);
-    // These cells have many calls. Each of them also ends with a command.
-    all.retain(|cell| cell.call == Call::Read);
     check(all);
 }
 
@@ -165,20 +154,22 @@ impl Cell {
         client.members().unwrap();
         let session = network.site().nodes[&2].sessions[0];
         network.site().pause(ms(10));
-        let begun = network.now();
         self.set_up(&mut network.site());
         let result = self.repeat(self.call, &network, &mut client);
-        let has_expired = matches!(result, Err(ClientError::SessionExpired));
-        let admitted = self.first_foreign_request(&network.site().nodes);
-        let moved = admitted.or(has_expired.then(|| network.now()));
-        match (self.must_move(), moved.map(|time| time.since(begun))) {
-            (false, Some(after)) => Err(format!("it leaves its cluster after {after:?}")),
-            (false, None) if result.is_err() && self.must_succeed() => Err(format!("{result:?}")),
-            (false, None) => self.check_kept_session(&network, &mut client, session),
-            (true, None) => Err(format!("it does not move: {result:?}")),
-            (true, Some(after)) if after < ms(500) => Err(format!("it moves after {after:?}")),
-            (true, Some(_)) => self.check_new_session(&network, &mut client, has_expired),
+        if self.first_foreign_request(&network.site().nodes).is_some() {
+            return Err("it leaves its cluster".into());
         }
+        match result {
+            Err(ClientError::TimedOut { heard, .. }) if !self.must_succeed() => {
+                let is_gone = matches!(self.condition, Condition::Gone(_));
+                let must_name = is_gone && self.owner != Owner::Member;
+                if must_name && heard != LastResponse::OtherCluster(address(2)) {
+                    return Err(format!("it reports {heard:?}"));
+                }
+            }
+            result => result.map_err(|why| format!("{why:?}"))?,
+        }
+        self.check_kept_session(&network, &mut client, session)
     }
 
     fn connect(&self) -> (Network, Client) {
@@ -244,22 +235,14 @@ impl Cell {
         nodes.insert(2, node);
     }
 
-    /// Repeats the call while it times out, for longer than a move takes.
+    /// Repeats the call while it times out, for longer than any condition that ends.
     fn repeat(
         &self,
         call: Call,
         network: &Network,
         client: &mut Client,
     ) -> Result<(), ClientError> {
-        let is_only_named = matches!(
-            self.condition,
-            Condition::LearnerRemains | Condition::LeaderHidden
-        );
-        let limit = ms(if is_only_named && self.known != Known::Learned {
-            10_000
-        } else {
-            2000
-        });
+        let limit = ms(2000);
         let mut result = call.make(client, LONG);
         for _ in 1..limit.as_millis() / self.timeout.as_millis() {
             if !matches!(result, Err(ClientError::TimedOut { .. })) {
@@ -279,24 +262,11 @@ impl Cell {
         }
     }
 
-    fn is_foreign(&self) -> bool {
-        !matches!(self.owner, Owner::Member | Owner::Joining)
-    }
-
     fn first_foreign_request(&self, nodes: &Nodes) -> Option<Time> {
         let foreign = [2, 4].iter().filter(|_| self.owner != Owner::Member);
         foreign
             .filter_map(|host| nodes.get(host)?.first_admitted)
             .min()
-    }
-
-    fn must_move(&self) -> bool {
-        let lacks_leader = match self.condition {
-            Condition::Elects(time) => time.min(self.timeout) > ms(500),
-            Condition::Gone(_) | Condition::VoterRemains | Condition::LearnerRemains => true,
-            _ => false,
-        };
-        lacks_leader && self.is_foreign() && self.known != Known::Learned
     }
 
     /// Whether the own cluster can serve the call.
@@ -324,31 +294,6 @@ impl Cell {
         is_right.then_some(()).ok_or(format!(
             "the next command is not in its session: {result:?}"
         ))
-    }
-
-    fn check_new_session(
-        &self,
-        network: &Network,
-        client: &mut Client,
-        has_expired: bool,
-    ) -> Result<(), String> {
-        if !has_expired && !matches!(client.call("old"), Err(ClientError::SessionExpired)) {
-            return Err("its session does not expire".into());
-        }
-        let call = match self.owner {
-            Owner::FollowerOfHiddenAnonymous => Call::Read,
-            _ => Call::Command,
-        };
-        let result = self.repeat(call, network, client);
-        result.map_err(|why| format!("after the move: {why}"))?;
-        let nodes = &network.site().nodes;
-        let foreign = [2, 4].iter().filter_map(|host| nodes.get(host));
-        let sessions = Vec::from_iter(foreign.flat_map(|it| &it.sessions));
-        let is_right = sessions.iter().all(|session| **session / 1000 != OWN)
-            && (call == Call::Read || !sessions.is_empty());
-        is_right
-            .then_some(())
-            .ok_or(format!("the other cluster has the sessions {sessions:?}"))
     }
 }
 

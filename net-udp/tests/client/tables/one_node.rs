@@ -162,9 +162,13 @@ fn a_faster_cluster_at_a_later_address_does_not_take_the_snapshot() {
         let without_ids = &[first, STALE][usize::from(has_id)..];
         config.addresses = Vec::from_iter(without_ids.iter().map(|host| address(*host).into()));
         let (network, mut client) = Network::with_client(nodes, config);
-        client.snapshot(2).unwrap();
-        let was_asked = |host| network.site().nodes[&host].first_admitted.is_some();
-        assert!(was_asked(2) && !was_asked(STALE), "{first}, {has_id}");
+        let error = client.snapshot(2).unwrap_err();
+        assert!(
+            matches!(error, ClientError::SeveralClusters { .. }),
+            "{error}"
+        );
+        let is_untouched = network.site().nodes[&STALE].first_admitted.is_none();
+        assert!(is_untouched, "{first}, {has_id}");
     }
 }
 
@@ -205,7 +209,10 @@ fn a_dead_node_does_not_bind_the_client_to_a_faster_cluster_at_a_later_address()
         if network.site().nodes[&STALE].first_admitted.is_some() {
             return Err("the other cluster has served a call".into());
         }
-        later.map(drop).map_err(|why| why.to_string())
+        match later {
+            Err(ClientError::SeveralClusters { .. }) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
     });
 }
 
@@ -242,6 +249,7 @@ fn a_listed_node_that_is_not_a_member_is_reported_as_such() {
         config.addresses = hosts.map(|host| address(host).into()).into();
         let (_, mut client) = Network::with_client(nodes, config);
         let error = client.snapshot(4).unwrap_err();
-        assert!(matches!(error, ClientError::NotAMember { .. }), "{error}");
+        let is_right = matches!(error, ClientError::NotAMember { .. });
+        assert!(is_right, "{hosts:?}, {listing_ms}: {error}");
     }
 }

@@ -217,7 +217,10 @@ impl Cell {
         let gets_session = matches!(self.cause, Cause::SlowRequest | Cause::SlowAnswer);
         match self.call {
             Call::Command | Call::LongCommand => !self.is_new || gets_session,
-            Call::Change | Call::Transfer | Call::Snapshot => true,
+            Call::Change | Call::Transfer | Call::Snapshot => {
+                // A new client sends these only after it has chosen among its servers.
+                !(self.is_new && self.nodes.len() > 1 && self.cause == Cause::NeverAnswers)
+            }
             Call::Read | Call::LongRead | Call::Members | Call::Backup => false,
         }
     }

@@ -5,43 +5,44 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock_udp::{ClientConfig, ClientError, KvClient};
+use biglock_udp::{ClientConfig, ClientError, KvClient, LastResponse};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::process::run;
 
-/// Clients that have opened their sessions, and made this many writes each.
-fn clients(cluster: &Cluster, writes: usize) -> Vec<KvClient> {
+/// The timeout of a client whose calls will fail.
+const SHORT: Duration = Duration::from_millis(700);
+
+/// Clients that have opened their sessions, and know the cluster's identity.
+fn clients(cluster: &Cluster, timeout: Duration) -> Vec<KvClient> {
     let connect = |_| {
         let addresses = cluster.addresses.iter().take(3);
         let addresses = addresses.map(|address| address.parse::<SocketAddr>().expect("an address"));
         let mut config = ClientConfig::new(1, (1..).map(NodeId).zip(addresses));
-        (config.timeout, config.patience) = (Duration::from_secs(60), Duration::from_secs(3600));
+        (config.timeout, config.patience) = (timeout, Duration::from_secs(3600));
         let mut client = KvClient::connect(config).expect("a client");
-        (0..writes).for_each(|_| client.put("earlier", "x").expect("a write"));
+        let mut written = (0..30).filter(|_| client.put("earlier", "x").is_ok());
+        written.nth(1).expect("two writes");
         client
     };
-    (0..8).map(connect).collect()
+    (0..2).map(connect).collect()
 }
 
-/// Starts the new cluster, and checks that it shares no session and no term with the former one.
+/// Starts the new cluster, and checks that it shares no client and no term with the former one.
 fn check_new_cluster(mut cluster: Cluster, mut former: Vec<KvClient>) {
     cluster.nodes.push(cluster.node(1, 1, &[]));
-    // Their sessions begin at every third index, and the former ones at every second.
-    let mut fresh = clients(&cluster, 2);
+    let mut fresh = clients(&cluster, Duration::from_secs(60));
     for client in &mut former {
-        let result = client.put("former", "x");
-        assert!(
-            matches!(result, Err(ClientError::SessionExpired)),
-            "{result:?}"
-        );
+        let names_cause = |_| match client.put("former", "x") {
+            Err(ClientError::TimedOut { heard, .. }) => {
+                matches!(heard, LastResponse::OtherCluster(_))
+            }
+            result => panic!("{result:?}"),
+        };
+        assert!((0..30).any(names_cause));
     }
-    for (number, client) in former.iter_mut().chain(&mut fresh).enumerate() {
-        let key = number.to_string();
-        client.put(&key, "x").expect("a write");
-        assert!(client.get(&key).expect("a read").is_some());
-    }
+    assert_eq!(fresh[0].get("former").expect("a read"), None);
     let status = run(&[
         "status",
         &cluster.addresses[0],
@@ -67,9 +68,9 @@ fn a_restored_cluster_is_another_cluster() {
     let mut cluster = Cluster::start(1);
     let path = |name: &str| cluster.folder.path().join(name).display().to_string();
     let (file, folder) = (path("backup"), path("1"));
-    let mut former = clients(&cluster, 1);
+    let mut former = clients(&cluster, SHORT);
     cluster.run(&["backup", &file]).succeeded();
-    former.extend(clients(&cluster, 1));
+    former.extend(clients(&cluster, SHORT));
     cluster.nodes.clear();
     fs::remove_dir_all(&folder).expect("a folder");
 
@@ -94,12 +95,12 @@ fn a_recovered_cluster_is_another_cluster() {
     let mut cluster = Cluster::start(3);
     let path = |name: &str| cluster.folder.path().join(name).display().to_string();
     let (old, folder) = (path("old"), path("1"));
-    let mut former = clients(&cluster, 1);
+    let mut former = clients(&cluster, SHORT);
     // This read shows that the survivor has these sessions. It misses the later ones.
     let one = format!("--servers={}", cluster.servers(1));
     run(&["get", "earlier", &one, "--timeout-ms=30000"]).succeeded();
     drop(cluster.nodes.remove(0));
-    former.extend(clients(&cluster, 1));
+    former.extend(clients(&cluster, SHORT));
     cluster.nodes.clear();
     fs::rename(&folder, &old).expect("a folder");
     fs::remove_dir_all(cluster.folder.path().join("2")).expect("a folder");

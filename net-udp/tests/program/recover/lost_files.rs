@@ -19,47 +19,38 @@ fn await_status(args: &[&str], words: &str) {
     until(|| status(args).stdout.contains(words));
 }
 
-/// Starts a sole member, deletes its log, and waits until its status shows the loss.
-fn without_log() -> Cluster {
-    let cluster = Cluster::start(1);
+#[test]
+fn a_node_that_is_stopped_before_its_next_check_saves_its_data() {
+    let mut cluster = Cluster::start(1);
     cluster.run(&["put", "a", ""]).succeeded();
     fs::remove_file(newest_file(&cluster.data(1), "log-")).expect("a file");
-    await_status(&[&cluster.addresses[0]], "do not restart this node");
-    cluster
-}
-
-fn last_line_of_stop(cluster: &mut Cluster) -> String {
     let node = cluster.nodes.remove(0);
     node.signal(Signal::TERM);
-    let ended = node.ended();
-    ended.succeeded();
-    ended.stderr.lines().last().unwrap_or_default().into()
-}
-
-#[test]
-fn the_status_shows_a_loss_until_one_write_has_repaired_it() {
-    let mut cluster = without_log();
-    let address = cluster.addresses[0].clone();
-    let json = status(&["--json", &address]).stdout;
-    let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
-    assert_eq!(json["disk"]["damaged"], true);
-    let gauge = |value: u8| format!("biglock_disk_damaged{{node=\"1\"}} {value}");
-    await_status(&["--metrics", &address], &gauge(1));
-
-    cluster.run(&["put", "b", ""]).succeeded();
-    cluster.nodes[0].error_line(&["complete again"]);
-    await_status(&["--metrics", &address], &gauge(0));
-    assert!(!last_line_of_stop(&mut cluster).contains("lost"));
+    node.ended().succeeded();
     cluster.nodes.push(cluster.node(1, 1, &[]));
-    cluster.expect(&["list"], "a\nb\n");
+    cluster.expect(&["list"], "a\n");
 }
 
 #[test]
-fn a_node_that_is_stopped_with_lost_files_says_so_last() {
-    let line = last_line_of_stop(&mut without_log());
-    for words in ["files were lost", "docs/recovery.md#lost-files"] {
-        assert!(line.contains(words), "{line}");
-    }
+fn a_loss_that_cannot_be_repaired_is_shown_and_fails_the_shutdown() {
+    let mut cluster = Cluster::start(1);
+    cluster.run(&["put", "a", ""]).succeeded();
+    cluster.run(&["snapshot"]).succeeded();
+    // A directory in its place keeps the node from creating a segment.
+    fs::create_dir(cluster.data(1).join("log.new")).expect("a directory");
+    fs::remove_file(cluster.data(1).join("identity.biglock")).expect("a file");
+    cluster.nodes[0].error_line(&["has failed", "it will try again"]);
+    let address = &cluster.addresses[0];
+    await_status(&[address], "do not restart this node");
+    await_status(
+        &["--metrics", address],
+        "biglock_disk_damaged{node=\"1\"} 1",
+    );
+    cluster.expect(&["get", "a"], "\n");
+
+    let node = cluster.nodes.remove(0);
+    node.signal(Signal::TERM);
+    (node.ended()).failed_with(&["files were lost", "docs/recovery.md#lost-files"]);
 }
 
 #[test]
@@ -69,13 +60,13 @@ fn a_warning_that_forbids_a_restart_says_how_to_raise_the_limit_without_one() {
     let mut cluster = Cluster::start(1);
     cluster.run(&["put", "a", ""]).succeeded();
     cluster.run(&["snapshot"]).succeeded();
-    fs::remove_file(newest_file(&cluster.data(1), "snapshot-")).expect("a file");
-    await_status(&[&cluster.addresses[0]], "do not restart this node");
+    let snapshot = newest_file(&cluster.data(1), "snapshot-");
     let pid = Pid::from_raw(cluster.nodes[0].id().cast_signed());
     let usual = getrlimit(Resource::Nofile);
     // The standard streams use up this limit. With 0, `poll` would fail too.
     let current = Some(3);
     prlimit(pid, Resource::Nofile, Rlimit { current, ..usual }).expect("a child");
+    fs::remove_file(snapshot).expect("a file");
     cluster.run(&["put", "b", ""]).succeeded();
     cluster.nodes[0].error_line(&["has failed", "Do not stop or restart", "`prlimit`"]);
 
@@ -87,46 +78,34 @@ fn a_warning_that_forbids_a_restart_says_how_to_raise_the_limit_without_one() {
     cluster.expect(&["list"], "a\nb\n");
 }
 
-/// Harms the latest file with this prefix on all members, saves the data with a write and a
-/// requested snapshot, and kills them all.
-fn assert_a_snapshot_saves_the_data(prefix: &str, harm: fn(&Path)) {
+/// Harms the latest file with this prefix on all members of an idle cluster, and kills them all
+/// when they have saved their data.
+fn assert_the_data_is_saved(prefix: &str, harm: fn(&Path)) {
     let mut cluster = Cluster::start(3);
-    let write_and_snapshot = |key| {
-        cluster.run(&["put", key, ""]).succeeded();
-        // After a read, the node has applied the write, so one snapshot is enough.
-        for (id, address) in (1..=3).zip(&cluster.addresses) {
-            let server = format!("--servers={id}={address}");
-            run(&["get", key, &server, "--timeout-ms=30000"]).succeeded();
-        }
-        cluster.run(&["snapshot"]).succeeded();
-    };
-    write_and_snapshot("a");
+    cluster.run(&["put", "a", ""]).succeeded();
+    // After a read, the node has applied the write, so it has something for a snapshot.
+    for (id, address) in (1..=3).zip(&cluster.addresses) {
+        let server = format!("--servers={id}={address}");
+        run(&["get", "a", &server, "--timeout-ms=30000"]).succeeded();
+    }
+    cluster.run(&["snapshot"]).succeeded();
     cluster.run(&["put", "b", ""]).succeeded();
     for id in 1..=3 {
         harm(&newest_file(&cluster.data(id), prefix));
     }
-    cluster.run(&["put", "c", ""]).succeeded();
     for node in &cluster.nodes {
-        node.error_line(&[
-            prefix,
-            "Do not stop or restart",
-            "commit any write",
-            "`SnapshotStore` of your own, also call `Node::snapshot`",
-        ]);
-    }
-    write_and_snapshot("d");
-    for node in &cluster.nodes {
+        node.error_line(&[prefix, "Do not stop it", "call `Node::snapshot`"]);
         node.error_line(&["a restart loses no data"]);
     }
     cluster.nodes.clear();
     let flags = PATIENT;
     cluster.nodes = (1..=3).map(|id| cluster.node(id, 3, &flags)).collect();
-    cluster.expect(&["list"], "a\nb\nc\nd\n");
+    cluster.expect(&["list"], "a\nb\n");
 }
 
 #[test]
 fn the_data_survives_replaced_logs_on_all_members() {
-    assert_a_snapshot_saves_the_data("log-", |path| {
+    assert_the_data_is_saved("log-", |path| {
         let copy = path.with_extension("copy");
         fs::copy(path, &copy).expect("a copy");
         fs::rename(copy, path).expect("a file");
@@ -135,15 +114,15 @@ fn the_data_survives_replaced_logs_on_all_members() {
 
 #[test]
 fn the_data_survives_emptied_logs_on_all_members() {
-    assert_a_snapshot_saves_the_data("log-", |path| fs::write(path, "").expect("a file"));
+    assert_the_data_is_saved("log-", |path| fs::write(path, "").expect("a file"));
 }
 
 #[test]
 fn the_data_survives_deleted_snapshots_on_all_members() {
-    assert_a_snapshot_saves_the_data("snapshot-", |path| fs::remove_file(path).expect("a file"));
+    assert_the_data_is_saved("snapshot-", |path| fs::remove_file(path).expect("a file"));
 }
 
 #[test]
 fn the_data_survives_deleted_logs_on_all_members() {
-    assert_a_snapshot_saves_the_data("log-", |path| fs::remove_file(path).expect("a file"));
+    assert_the_data_is_saved("log-", |path| fs::remove_file(path).expect("a file"));
 }

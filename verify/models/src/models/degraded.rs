@@ -36,15 +36,15 @@ pub const MODELS: &[Model] = &[
     },
     Model {
         name: "degraded-repair",
-        property: "a node with lost files takes a snapshot as soon as a later entry is applied and durable, and no sooner",
+        property: "a node with lost files saves a snapshot and restates its log at once, and keeps an entry that arrives meanwhile",
         threads: 3,
-        goals: &["committed entries", "applied before it is durable"],
-        body: repair::after_a_write,
+        goals: &["committed entries"],
+        body: repair::during_writes,
         ..DEGRADED
     },
     Model {
         name: "degraded-repair-fails",
-        property: "a failed repair does not stop its node, and a write during the pause causes another when the pause ends",
+        property: "a failed repair does not stop its node, and another follows when the pause ends",
         threads: 3,
         goals: &["committed entries", "a frozen state"],
         body: repair::after_a_failure,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use biglock::backup::only_member;
 use biglock::disk_parts::{Salvaged, salvage_in};
-use biglock::{NodeId, Position, Storage, StorageError, Stored, Term};
+use biglock::{NodeId, Position, Storage, StorageError, Stored};
 use biglock_doubles::disk::FakeDisk;
 
 use super::{RealDisk, outside, summary};
@@ -143,7 +143,7 @@ impl SalvagedCopy {
         } = self;
         stored.identity = disk.storage().identity(&outside())?;
         let folder = stored.identity.as_ref().expect("it has an identity").folder;
-        let batch = only_member(&stored, None, (id, folder), Term(0));
+        let batch = only_member(&stored, None, (id, folder), Default::default());
         disk.held = original.held.clone();
         disk.record(stored);
         disk.write(&batch)?;

@@ -12,7 +12,7 @@
 //! The releases that used redb also read this file. If it records a write and there is no database,
 //! they refuse to open the directory.
 //!
-//! If the numbers were rolled back and the disk also damages the end of the log, the node may drop
+//! If the numbers were rolled back and the disk also loses the end of the log, the node may drop
 //! acknowledged writes. It warns if it finds part of a record, but cannot notice records that are
 //! zeroed or missing.
 
@@ -25,6 +25,7 @@ use biglock_raft::{Position, Term};
 use serde::{Deserialize, Serialize};
 
 use super::state::{Change, Progress};
+use super::tail::Cause;
 use crate::disk::files::{File, Folder};
 
 pub(crate) const FILE: &str = "biglock.writes";
@@ -69,18 +70,18 @@ impl LastWrites {
 }
 
 /// Checks the recovered log against `last`, the write numbers from `biglock.writes`. `now` is the
-/// state after the last valid record, and `is_torn` says whether `file` ends in a torn write.
+/// state after the last valid record, and `tail` is set if `file` ends in an invalid one.
 ///
 /// Returns a warning if an interrupted write was discarded. The warning cannot promise that the
 /// write was never acknowledged, because a power failure may have rolled back `biglock.writes`.
 ///
 /// # Errors
-/// If an acknowledged write is missing.
+/// If an acknowledged write is missing, or the last record is corrupt.
 pub(crate) fn check(
     file: &Path,
     now: &Progress,
     last: Option<&LastWrites>,
-    is_torn: bool,
+    tail: Option<Cause>,
 ) -> Result<Option<String>, String> {
     let (writes, acknowledged) = (now.writes, last.map_or(0, |last| last.acknowledged));
     if writes < acknowledged {
@@ -89,16 +90,28 @@ pub(crate) fn check(
              rest was lost, or this is an old copy"
         ));
     }
+    // Numbers that a power failure has rolled back know nothing of the last record.
+    let is_corrupt = match tail {
+        None | Some(Cause::MissingPart) => false,
+        Some(Cause::ShortWriteOrCorruption) => last.is_some_and(|last| last.begun <= writes),
+        Some(Cause::Corruption) => true,
+    };
+    if is_corrupt {
+        let write = writes + 1;
+        return Err(format!(
+            "write {write} is complete and may have been acknowledged, but its checksum is wrong"
+        ));
+    }
     let write = match last.filter(|last| last.begun > writes) {
         Some(last) => format!("write {} ({})", last.begun, last.contents()),
-        None if is_torn => "the last write".to_owned(),
+        None if tail.is_some() => "the last write".to_owned(),
         None => return Ok(None),
     };
     let (file, term, last) = (file.display(), now.hard_state.term, now.last);
     Ok(Some(format!(
         "{file}: it seems that a crash cut off {write}, which is dropped; what is kept: {term} and \
          the log up to entry {last}, as of write {writes} (after a power failure, an acknowledged \
-         write that the disk has damaged looks the same)"
+         write of which the disk has lost a sector looks the same)"
     )))
 }
 

@@ -6,6 +6,7 @@ use std::{io, mem};
 
 use biglock_raft::Position;
 
+use super::Scope;
 use super::needed::{Loss, NeededFile, NeededSegment};
 use crate::disk::identity::Fingerprint;
 use crate::disk::log::index::Index;
@@ -13,8 +14,7 @@ use crate::disk::log::index::Index;
 /// A warning is repeated after this many checks. A node checks once a second.
 const CHECKS_PER_WARNING: u64 = 60;
 
-/// How many segments a check looks at besides the active one. The node times a check like a single
-/// disk operation, and a long log has hundreds of segments, so the checks take them in turn.
+/// How many segments a periodic check looks at besides the active one.
 const OLDER_SEGMENTS_PER_CHECK: usize = 16;
 
 /// The files that the check expects, and the losses that it has found.
@@ -32,8 +32,6 @@ pub(crate) struct FileWatch {
     pub(crate) identity: IdentityFile,
     /// The number of checks that have found a loss since the last all-clear.
     failed_checks: u64,
-    /// How many times the active segment was found lost since the storage was opened.
-    pub(super) lost_active_segments: u64,
 }
 
 /// What the thread that writes the log knows about the identity file.
@@ -110,10 +108,10 @@ impl FileWatch {
     /// Stops watching the segments before the first entry that follows the snapshot. A restart does
     /// not need them, even if the storage keeps them for lagging followers.
     pub(crate) fn forget_covered_segments(&mut self, index: &Index) {
-        let (Some(snapshot), Some(active)) = (self.snapshot, self.segments.back()) else {
+        let Some(active) = self.segments.back() else {
             return;
         };
-        let next_entry = index.find(snapshot.index + 1);
+        let next_entry = index.find(self.snapshot.map_or(1, |last| last.index + 1));
         let oldest = next_entry.map_or(active.first, |(place, _)| place.segment);
         let covered = self.segments.partition_point(|known| known.first < oldest);
         self.segments.drain(..covered);
@@ -121,6 +119,10 @@ impl FileWatch {
 
     pub(crate) fn loss_of_active_segment(&self) -> Option<Loss> {
         self.segments.back()?.loss
+    }
+
+    pub(super) fn has_log(&self) -> bool {
+        !self.segments.is_empty()
     }
 
     pub(crate) fn has_warned(&self) -> bool {
@@ -133,14 +135,15 @@ impl FileWatch {
     }
 
     /// Returns the files to look at.
-    pub(super) fn begin_check(&mut self) -> Vec<NeededFile> {
+    pub(super) fn begin_check(&mut self, scope: Scope) -> Vec<NeededFile> {
         let mut files = Vec::new();
         let older = self.segments.len().saturating_sub(1);
         let start = self.position_of(self.next_to_check).min(older);
-        for at in (start..older)
-            .chain(0..start)
-            .take(OLDER_SEGMENTS_PER_CHECK)
-        {
+        let count = match scope {
+            Scope::Sample => OLDER_SEGMENTS_PER_CHECK,
+            Scope::All => older,
+        };
+        for at in (start..older).chain(0..start).take(count) {
             let segment = &mut self.segments[at];
             files.push(NeededFile::Segment(*segment));
             // Read each segment only once after its last write. From then on, its length suffices.
@@ -203,7 +206,6 @@ impl FileWatch {
 
     fn record_segment(&mut self, checked: &NeededSegment, found: &io::Result<Option<Loss>>) {
         let at = self.position_of(checked.first);
-        let is_active = at + 1 == self.segments.len();
         let known = self.segments.get_mut(at);
         let Some(known) = known.filter(|known| known.is_same_segment(checked)) else {
             return;
@@ -212,7 +214,6 @@ impl FileWatch {
         if let Ok(Some(loss)) = found
             && self.replaceable != Some(known.first)
         {
-            self.lost_active_segments += u64::from(is_active && known.loss.is_none());
             known.loss = Some(*loss);
         }
     }

@@ -1,9 +1,9 @@
 //! The data of a snapshot in a file: blocks of 64 KiB, each followed by its checksum. Only the last
 //! block is shorter.
 //!
-//! Each checksum is seeded with the block number, so a block at the wrong position is detected too.
-//! Nothing in a checksum identifies the snapshot, however. If a disk loses a write, and returns
-//! whole blocks of an earlier snapshot at the same offsets, those blocks are accepted.
+//! Each checksum is seeded with the block number and the snapshot's [salt](super::format::salt). So
+//! a block at the wrong position is detected too, and so is a block of an earlier snapshot that a
+//! lost write has left behind.
 
 use std::io::{self, SeekFrom};
 use std::ops::Range;
@@ -24,6 +24,8 @@ pub(super) struct BlockFile {
     pub(super) begin: u64,
     /// The number of data bytes in a full block, excluding the checksum.
     pub(super) size: usize,
+    /// Identifies the snapshot in each checksum. It is 0 in a file of format 4.
+    pub(super) salt: u32,
 }
 
 impl BlockFile {
@@ -39,7 +41,7 @@ impl BlockFile {
 
     /// Writes `block`, and empties it.
     pub(super) fn write(&mut self, number: u64, block: &mut Vec<u8>) -> io::Result<()> {
-        block.extend(checksum(number, block));
+        block.extend(self.checksum(number, block));
         self.file.write_at(self.offset(number), block)?;
         block.clear();
         Ok(())
@@ -55,7 +57,7 @@ impl BlockFile {
         block.resize(length + CHECKSUM, 0);
         self.file.seek(SeekFrom::Start(self.offset(number)))?;
         self.file.read_exact(block)?;
-        Ok(block.split_off(length) == checksum(number, block))
+        Ok(block.split_off(length) == self.checksum(number, block))
     }
 
     /// Writes these whole blocks again, and fsyncs them. Block 0 includes the file's header.
@@ -74,10 +76,10 @@ impl BlockFile {
     fn offset(&self, number: u64) -> u64 {
         self.end(number * self.size as u64)
     }
-}
 
-fn checksum(number: u64, block: &[u8]) -> [u8; CHECKSUM] {
-    checksum_of(number as u32, block).to_be_bytes()
+    fn checksum(&self, number: u64, block: &[u8]) -> [u8; CHECKSUM] {
+        checksum_of(number as u32 ^ self.salt, block).to_be_bytes()
+    }
 }
 
 /// A snapshot file that is still being written. A [writer](super::stream::Writer) appends to it.

@@ -35,8 +35,8 @@ impl DiskStorage {
             let remedy = remedy.unwrap_or("check the disk and its free space");
             tracing::warn!(
                 target: "biglock::disk",
-                "can't rewrite {}: {error}. Do not stop or restart this node; {remedy}. Then \
-                 commit another write",
+                "can't rewrite {}: {error}. Do not stop or restart this node; {remedy}. The \
+                 node will try again",
                 path.display()
             );
         }

@@ -171,29 +171,66 @@ fn damage_before_the_end_is_no_interrupted_write() {
     }
 }
 
-/// A power failure reverts the numbers of the writes. Nothing shows whether a damaged last write
-/// was acknowledged, in a growing file or in a prepared one.
+/// A power failure reverts the numbers of the writes, so only the record itself shows whether it
+/// was torn. That holds in a growing file and in a prepared one.
 #[test]
-fn a_dropped_write_is_reported_as_possibly_acknowledged() {
-    for segments in [ONE, PREPARED] {
+fn a_complete_last_record_is_never_dropped_and_a_torn_one_is_reported() {
+    for (segments, ends_in_zeros) in [(ONE, false), (ONE, true), (PREPARED, false)] {
         let (disk, mut storage) = lived(segments, 1);
         for batch in cycles() {
             storage.write(&outside(), batch).unwrap();
         }
-        storage.write(&outside(), vote(8)).unwrap();
-        let disk = FakeDisk::new(disk.state().crashed(|_, _| false));
-        let name = segment::name(storage.segment.first);
-        let mut content = disk.content(&name);
-        content[storage.segment.end as usize - 1] ^= 1;
-        disk.put(&name, &content);
-        let (found, warning) = reopen(&disk, &name).unwrap();
-        assert_eq!(found.hard_state.term, Term(5));
-        let warning = warning.expect("the lost vote is reported");
-        assert!(
-            warning.contains("an acknowledged write that the disk"),
-            "{warning}"
-        );
-        assert!(!warning.contains("all that was acknowledged"), "{warning}");
+        let mut entry = entries(8, 1, 0).remove(0);
+        let zeros = vec![0; usize::from(ends_in_zeros)];
+        entry.payload = Payload::Command([vec![7; 1500], zeros].concat().into());
+        let last = vote(8).with_log(storage.state.now.last + 1, vec![entry]);
+        storage.write(&outside(), last).unwrap();
+        let (image, name) = (disk.state(), segment::name(storage.segment.first));
+        let record = storage.segment.last_record as usize..storage.segment.end as usize;
+        let after = |damage: &dyn Fn(&mut [u8])| {
+            let disk = FakeDisk::new(image.crashed(|_, _| false));
+            let mut content = disk.content(&name);
+            damage(&mut content);
+            disk.put(&name, &content);
+            reopen(&disk, &name)
+        };
+        for at in record.clone().step_by(5) {
+            assert_eq!(after(&|bytes| bytes[at] ^= 0x10), None, "byte {at}");
+        }
+        for sector in record.start / 512..record.end.div_ceil(512) {
+            let part = (512 * sector).max(record.start)..(512 * sector + 512).min(record.end);
+            let (found, warning) = after(&|bytes| bytes[part.clone()].fill(0)).unwrap();
+            assert_eq!(found.hard_state.term, Term(5));
+            assert!(warning.is_some_and(|it| it.contains("an acknowledged write of which")));
+        }
+    }
+}
+
+/// The first byte of the data is the state version. Release 0.3.16 must be able to read the file of
+/// each version that it knows.
+#[test]
+fn a_block_of_an_earlier_snapshot_is_refused_from_the_state_version_5_on() {
+    for (first_byte, format) in [(3, 4), (4, 5)] {
+        let disk = FakeDisk::default();
+        let mut storage = open(&disk).unwrap();
+        let [(_, earlier), (name, mut later)] = [1, 2].map(|index| {
+            let mut snapshot = snapshot(1, index, 0);
+            snapshot.data = [vec![first_byte], vec![index as u8; 2 * BLOCK]]
+                .concat()
+                .into();
+            let name = format!("snapshot-{index:012}-1.biglock");
+            (storage.write(&outside(), vote(1).with_snapshot(snapshot))).unwrap();
+            (name.clone(), disk.content(&name))
+        });
+        drop(storage);
+        assert_eq!(later[16], format);
+        assert!(reopen(&disk, "intact").is_some());
+        // The last block has one byte, and each has a checksum.
+        let end = later.len() - 5;
+        let block = end - BLOCK - 4..end;
+        later[block.clone()].copy_from_slice(&earlier[block]);
+        disk.put(&name, &later);
+        assert_eq!(reopen(&disk, "stale").is_none(), format == 5);
     }
 }
 

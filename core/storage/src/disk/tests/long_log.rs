@@ -93,7 +93,7 @@ impl LongLog {
     /// Runs one check, which must be short.
     fn warns(&self) -> bool {
         self.folder.opened.lock().unwrap().clear();
-        let lost = lost_files::check(&self.storage.shared).unwrap();
+        let lost = lost_files::check(&self.storage.shared, lost_files::Scope::Sample).unwrap();
         // The active segment, the snapshot and the identity come on top.
         assert!(self.folder.opened.lock().unwrap().len() <= LIMIT + 3);
         lost.is_some()

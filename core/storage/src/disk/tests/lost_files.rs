@@ -7,7 +7,7 @@ use super::super::{identity, lost_files};
 use super::*;
 
 fn warns(storage: &DiskStorage) -> bool {
-    lost_files::check(&storage.shared).unwrap();
+    lost_files::check(&storage.shared, lost_files::Scope::Sample).unwrap();
     storage.shared.enter("test", |state| state.has_lost_files())
 }
 

@@ -1,6 +1,6 @@
 //! `biglock snapshot`: asks one node, or every listed node, to take a snapshot now.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use anyhow::Context;

@@ -87,11 +87,12 @@ fn check_table(nodes: Nodes, writes: bool) {
         ..alone(writes)
     };
     let usual = count(&world::run(&cell(256), &[], 3000).completed, 2000, 3000);
-    // The least rate in percent, the most datagrams for a call, and the longest recovery.
+    // The least rate in percent, the most datagrams for a call, and the longest recovery. They
+    // include the poll with which each new client chooses its cluster.
     let limits = match (writes, nodes) {
-        (false, _) => [(2000, 75, 4.0, 1000), (5000, 75, 6.0, 2000)],
+        (false, _) => [(2000, 75, 4.0, 2000), (5000, 70, 7.0, 2000)],
         (true, Nodes::Earlier) => [(2000, 50, 10.0, 5000), (5000, 50, 20.0, 5000)],
-        (true, _) => [(2000, 70, 6.0, 3000), (5000, 50, 17.0, 4000)],
+        (true, _) => [(2000, 70, 6.0, 3000), (5000, 50, 18.0, 4000)],
     };
     let mut wrong = Vec::new();
     for (clients, least_percent, most_datagrams, longest_recovery) in limits {
@@ -159,9 +160,11 @@ fn a_pause_does_not_delay_the_next_failover() {
                 (silence, Fault::Silence),
                 (silence + 150, Fault::Election),
             ];
-            let record = world::run(&alone(writes), &faults, silence + 200);
+            // A client that has had only one answer, a slow one, has doubled its first timer.
+            let end = silence + if pause == 0 && calm < 60 { 300 } else { 200 };
+            let record = world::run(&alone(writes), &faults, end);
             // A reply may be on its way at first.
-            let calls = count(&record.completed, silence + 10, silence + 200);
+            let calls = count(&record.completed, silence + 10, end);
             assert!(calls > 0, "writes {writes}, {faults:?}");
         }
     }

@@ -496,8 +496,8 @@ fn kinds(world: &World) {
     let outcome = client.call(AnyAsk::ForceTransfer(two));
     assert_eq!(
         outcome,
-        Outcome::Refused(Refused::NotTransferred(two)),
-        "a forced transfer has one attempt"
+        Outcome::Refused(Refused::NotAVoter(two)),
+        "a duplicate gets the first answer"
     );
     assert!(matches!(
         client.call(AnyAsk::Snapshot),

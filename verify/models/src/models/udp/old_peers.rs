@@ -14,6 +14,7 @@ use crate::world::{World, at, heartbeat, message};
 pub(crate) const MODELS: &[Model] = &[Model {
     name: "udp-old-peers",
     property: "only a peer of 0.3.16 gets unencrypted messages, and none after the switch",
+    goals: &[CHECKED],
     body: old_peers,
     ..SEQUENTIAL
 }];

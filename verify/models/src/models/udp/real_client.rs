@@ -102,10 +102,10 @@ pub(crate) const MODELS: &[Model] = &[
         ..REAL_CLIENT
     },
     Model {
-        name: "real-client-restore",
-        property: "a client moves to a new cluster at a listed address, without its session",
-        goals: &[CHECKED, SUCCEEDS, EXPIRES],
-        body: restore,
+        name: "real-client-choice",
+        property: "a new client uses the cluster of most of its servers, and changes no other",
+        goals: &[CHECKED, SUCCEEDS],
+        body: choice,
         ..REAL_CLIENT
     },
     Model {
@@ -257,29 +257,16 @@ fn same_port(world: &World) {
 }
 
 fn other_cluster(world: &World) {
-    let (listed, faults) = world.choose([(3, REUSED), (3, IN_OUTAGE), (1, REUSED)]);
+    let (listed, faults) = world.choose([(3, REUSED), (3, IN_OUTAGE), (1, REUSED), (1, IN_OUTAGE)]);
     let mut caller = Caller::new(three_nodes(world), listing(&[listed]));
     if listed == 1 {
-        // The first call binds the client to its cluster. As long as that cluster has a leader, the
-        // client must reject any other cluster, even one that has taken over the only address in
-        // the client's configuration.
+        // The first call binds the client to its cluster. From then on, it must reject any other
+        // cluster, even one that has taken over the only address in its configuration.
         caller.write(1);
         if world.choose([false, true]) {
-            // A snapshot request goes only to node 1. If another cluster answers there, the client
-            // must not conclude that its own cluster is gone.
+            // A snapshot request goes only to node 1.
             caller.allow(&[faults]);
             caller.snapshot(1);
-            return caller.finish();
-        }
-        if world.choose([false, true]) {
-            // After each lost datagram, the client retries the address that another cluster has
-            // taken over. When the client decides whether its own cluster is gone, it must not
-            // count the idle time between calls as an outage.
-            for faults in [faults, &[Lost], &[Lost]] {
-                caller.allow(&[faults]);
-                caller.write(1);
-                caller.pause(CALL_TIMEOUT * 3 / 5);
-            }
             return caller.finish();
         }
     }
@@ -320,11 +307,18 @@ fn service(world: &World) {
     write_and_read(caller, &[faults]);
 }
 
-fn restore(world: &World) {
-    let (size, listed) = world.choose([(3, &[1, 2, 3][..]), (3, &[2]), (1, &[1, 2])]);
-    let nodes = Vec::from_iter((1..=size).map(|id| config(id, false)));
-    let caller = Caller::new(Site::new(world, &nodes), listing(listed));
-    write_and_read(caller, &[&[Restore]]);
+/// Another cluster already has the first address when the client starts.
+fn choice(world: &World) {
+    let mut site = three_nodes(world);
+    site.calm_from = site.now() + AddressReused(world.choose([Other, Anonymous])).change(&mut site);
+    site.is_client_new = true;
+    let mut caller = Caller::new(site, listing(&[1, 2, 3]));
+    caller.allow(&[OF_A_DATAGRAM]);
+    if world.choose([false, true]) {
+        caller.read();
+    }
+    caller.write(1);
+    caller.finish();
 }
 
 fn isolated(world: &World) {
@@ -342,7 +336,7 @@ fn two_faults(world: &World) {
         (STOPS, &[1, 2, 3]),
         (REUSED, &[1]),
         (IN_OUTAGE, &[3]),
-        (&[Restore], &[1, 2, 3]),
+        (IN_OUTAGE, &[1]),
         (RENAMED, &[]),
     ]);
     if listed.is_empty() {

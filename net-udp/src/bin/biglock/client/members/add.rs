@@ -74,6 +74,8 @@ fn make_voter(
         }
     }
     if known.is_some_and(|member| member.voter) {
+        // The list may show a promotion that is not committed.
+        change(client, Change::Promote(id), force)?;
         note(format_args!("{id} is already a voter: nothing was changed"));
         return Ok(());
     }

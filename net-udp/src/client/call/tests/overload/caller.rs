@@ -41,7 +41,9 @@ pub(super) async fn run(port: &RefCell<Port>, seed: u64, cell: &Cell) {
     let client = &mut ClientState::new(config, servers, 1 << 20, fastrand::Rng::with_seed(seed));
     let (ask, target) = if cell.writes {
         (
-            AnyAsk::Session(SessionRequest::Close { session: 1 }),
+            AnyAsk::Session(SessionRequest::Open {
+                patience: cell.timeout,
+            }),
             Target::Leader,
         )
     } else {

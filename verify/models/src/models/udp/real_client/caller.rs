@@ -168,14 +168,9 @@ impl Caller {
         self.check(reply[0] == self.number, "a call gets another's reply");
         let is_whole = reply.ends_with(&vec![0; padding(length)]);
         self.check(is_whole, "a long answer is damaged");
-        let owner = [Owner::Own, Owner::Restored]
-            .into_iter()
-            .find(|it| *it as u8 == reply[1]);
-        self.check(
-            owner.is_some(),
-            "the client uses another cluster: it reads there",
-        );
-        let (log, seen) = (self.log(owner), &reply[2..]);
+        let is_own = reply[1] == Owner::Own as u8;
+        self.check(is_own, "the client uses another cluster: it reads there");
+        let (log, seen) = (self.log([Owner::Own]), &reply[2..]);
         let is_missed = |number| log.contains(number) && !seen.contains(number);
         self.check(!self.done.iter().any(is_missed), "a read misses a command");
     }
@@ -290,7 +285,7 @@ impl Caller {
             elsewhere.is_empty(),
             "the client uses another cluster: a command runs there",
         );
-        let log = self.log([Owner::Own, Owner::Restored]);
+        let log = self.log([Owner::Own]);
         let has_run = |number| log.contains(number);
         self.check(
             log.is_sorted_by(|a, b| a < b),

@@ -19,13 +19,6 @@ const REPLAY: Duration = Duration::from_micros(2500);
 /// The time within which the nodes elect a leader.
 const ELECTION: Duration = Duration::from_millis(220);
 
-/// The documented time for which a client waits for its own cluster before it switches to a new
-/// one.
-const ABSENCE: Duration = Duration::from_millis(500);
-
-/// The client's retry timeout during an outage. It tries each address again within `3 × RETRY`.
-const RETRY: Duration = Duration::from_millis(240);
-
 /// The host numbers of the proxy (`Site::service`) before and after `Fault::NameChanges`.
 pub(super) const SERVICES: [u64; 2] = [50, 51];
 
@@ -62,9 +55,6 @@ pub(super) enum Fault {
     /// The proxy's host name resolves to a new address. The given cluster, if any, takes over the
     /// old address.
     NameChanges(Option<Owner>),
-    /// Simulates restoring a backup: all nodes are killed, and a cluster with a new identity starts
-    /// at node 2's address.
-    Restore,
 }
 
 impl Fault {
@@ -92,15 +82,10 @@ impl Fault {
         if self == Fault::Held {
             site.held.push((site.ended_calls + 2, datagram));
         }
-        // If this fault follows a restore from backup, it may drop the new cluster's first reply.
-        // The client waits for `ABSENCE` before it switches clusters, and that wait then starts
-        // only when it retries the address. Allow time for the retry and the wait.
-        let follows_restore = matches!(site.faults[..], [(_, Fault::Restore), _]);
-        let wait = follows_restore.then_some(3 * RETRY + ABSENCE);
-        self.change(site) + wait.unwrap_or_default()
+        self.change(site)
     }
 
-    fn change(self, site: &mut Site) -> Duration {
+    pub(super) fn change(self, site: &mut Site) -> Duration {
         let (now, outage) = (site.now(), CALL_TIMEOUT + LATE);
         let begin = |end: &mut _| {
             *end = now + outage;
@@ -133,14 +118,6 @@ impl Fault {
                 }
                 // The client resolves the name again only once a reply is overdue.
                 LATE + site.lookup_time
-            }
-            Fault::Restore => {
-                site.machines
-                    .iter_mut()
-                    .for_each(|it| it.state = State::Killed);
-                site.start_at(Owner::Restored, address(2));
-                site.has_ended_session = true;
-                ELECTION + ABSENCE
             }
         }
     }

@@ -40,8 +40,6 @@ pub(super) fn padding(question: usize) -> usize {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     Own,
-    /// A cluster that replaces the client's cluster, as after restoring a backup.
-    Restored,
     Other,
     /// An unrelated cluster like `Other`, but its storage provides no identity.
     Anonymous,

@@ -49,6 +49,8 @@ pub(super) struct Site {
     /// When the running client will be killed. This is set only while the model runs a predecessor
     /// of the client under test on the same port.
     pub(super) killed_at: Option<Time>,
+    /// Whether another cluster was there before the client's first call.
+    pub(super) is_client_new: bool,
     /// Every datagram that the nodes sent to the earlier client on the same port.
     pub(super) for_earlier_client: Vec<Datagram>,
     /// The address of a proxy that forwards to the leader. If set, every host name resolves to it,
@@ -89,6 +91,7 @@ impl Site {
             held: Vec::new(),
             ended_calls: 0,
             killed_at: None,
+            is_client_new: false,
             for_earlier_client: Vec::new(),
             service: None,
             lookup_time: LATENCY,
@@ -231,12 +234,14 @@ impl Site {
             return;
         };
         let (outcome, faults) = (reply.outcome, &self.faults);
+        let is_harmless = matches!(
+            outcome,
+            Outcome::Value(_) | Outcome::Session(SessionReply::Opened { .. })
+        );
         match owner {
             Owner::Own => {}
-            Owner::Restored => assert!(
-                outcome != Outcome::Session(SessionReply::Expired),
-                "the client uses a session of its former cluster (faults: {faults:?})"
-            ),
+            // A new client may try a harmless request before it has chosen its cluster.
+            _ if self.is_client_new && is_harmless => {}
             Owner::Other | Owner::Anonymous => assert!(
                 matches!(outcome, Outcome::NotLeader { .. }),
                 "the client uses another cluster, which replies {outcome:?} (faults: {faults:?})"
