@@ -105,7 +105,7 @@ fn changes_of_the_leadership_are_logged() {
     assert_eq!(
         lines,
         [
-            "biglock::node::engine message=leader node=1 change=1 term=4 leader=2 ",
+            "biglock::node::engine message=node 2 leads term 4 node=1 change=1 term=4 leader=2 ",
             "biglock::node::engine message=no leader node=1 change=2 term=5 "
         ]
     );

@@ -51,8 +51,8 @@ impl Client {
         }
     }
 
-    /// Changes a member's address. The member keeps its node ID, role and data, and the other nodes
-    /// need no restart.
+    /// Changes a member's address. The member keeps its node ID, role and data. A node that
+    /// misses the change must be restarted with the new address among its peers.
     ///
     /// If the cluster needs this member for a majority, as it does with two voters, call this while
     /// the member is still running at its old address.

@@ -1,7 +1,7 @@
 //! The operating system resources that a client uses. Model checks replace them with fakes.
 
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 
 use biglock::Clock;
 use biglock::lock::opaque_debug;
@@ -68,10 +68,8 @@ fn open_socket(config: &ClientConfig) -> io::Result<(Socket, SocketAddr)> {
     }
 }
 
-/// Whether `address` belongs to another machine. Tests that by trying to bind it, and sends
-/// nothing.
-pub(super) fn is_of_another_machine(mut address: SocketAddr) -> bool {
-    address.set_port(0);
-    !address.ip().is_loopback()
-        && UdpSocket::bind(address).is_err_and(|why| why.kind() == io::ErrorKind::AddrNotAvailable)
+/// Whether `address` is known to belong to another machine.
+pub(super) fn is_of_another_machine(address: SocketAddr) -> bool {
+    let ip = address.ip();
+    !ip.is_loopback() && crate::peers::is_on_interface(ip).is_ok_and(|is_own| !is_own)
 }

@@ -70,6 +70,15 @@ impl Link {
     #[cold]
     pub(crate) fn warn_of_possible_move(&self, _: &Outside, moved: PossibleMove) {
         let (member, address, source) = (moved.member, moved.address, moved.source);
+        if moved.loses_replies {
+            return tracing::warn!(
+                target: LOG,
+                node = self.id.0,
+                "{member} leads and sends from {source}, but does not seem to get the replies that \
+                 this node sends to {address}, so this node cannot catch up: restart it with the \
+                 right address in its peers (`--peers` or `UdpConfig::peers`), or look for a firewall"
+            );
+        }
         let remedy = match moved.name {
             Some(name) => format!("make {name} resolve to its new address, or announce a new name"),
             None => "announce its new address (which a NAT may hide)".into(),

@@ -14,8 +14,8 @@
 //!
 //! A node that missed the announcement of a move sees the same as if there had been none. It cannot
 //! get that log entry from the moved member, because its replies go to the old address. So the
-//! warning also advises a restart with the new address. A follower sends no requests, so it does
-//! not warn while the moved member leads.
+//! warning also advises a restart with the new address. A follower sends no requests, so it has
+//! [its own check](super::unheard).
 //!
 //! Each row has a test in `transport/receiver/tests/moved_members.rs`, in the same order.
 //!
@@ -58,6 +58,12 @@ use super::{Addresses, NodeAddress, Symptom, TIMEOUTS_UNTIL_WARNING};
 /// often, and the transport supports round-trip times of up to this long.
 const EXTRA_DELAY: Duration = Duration::from_secs(10);
 
+/// How long a symptom must last before a warning.
+pub(super) fn delay(election_timeout: Duration) -> Duration {
+    let timeouts = election_timeout.saturating_mul(TIMEOUTS_UNTIL_WARNING);
+    timeouts.saturating_add(EXTRA_DELAY)
+}
+
 /// The members that have sent a request from an unknown address, and since then have neither
 /// answered nor sent from a known address. This is normally empty.
 #[derive(Default)]
@@ -79,6 +85,21 @@ pub(crate) struct PossibleMove {
     pub(crate) name: Option<NodeAddress>,
     /// The source address of its latest message.
     pub(crate) source: SocketAddr,
+    /// Whether the symptom is that our replies get lost, rather than our requests.
+    pub(crate) loses_replies: bool,
+}
+
+impl PossibleMove {
+    pub(super) fn new(member: NodeId, source: SocketAddr, all: &Addresses) -> Option<PossibleMove> {
+        let listed = all.addresses(member).next();
+        Some(PossibleMove {
+            member,
+            address: all.current(member)?,
+            name: listed.filter(|at| at.ip().is_none()).cloned(),
+            source,
+            loses_replies: false,
+        })
+    }
 }
 
 impl MovedMembers {
@@ -116,19 +137,11 @@ impl MovedMembers {
         if !is_request(&message.body) || !addresses.members().contains(member) {
             return None;
         }
-        let timeouts = election_timeout.saturating_mul(TIMEOUTS_UNTIL_WARNING);
-        let delay = timeouts.saturating_add(EXTRA_DELAY);
         let Suspicion { was_asked, symptom } = self.0.entry(member).or_default();
-        if !(std::mem::take(was_asked) && symptom.occurs(now, delay)) {
+        if !(std::mem::take(was_asked) && symptom.occurs(now, delay(election_timeout))) {
             return None;
         }
-        let listed = addresses.addresses(member).next();
-        Some(PossibleMove {
-            member,
-            address: addresses.current(member)?,
-            name: listed.filter(|at| at.ip().is_none()).cloned(),
-            source,
-        })
+        PossibleMove::new(member, source, addresses)
     }
 }
 
@@ -145,7 +158,7 @@ fn is_request(body: &Body) -> bool {
 }
 
 /// Whether this message shows that its sender receives what we send to its listed address.
-fn is_answer(body: &Body) -> bool {
+pub(crate) fn is_answer(body: &Body) -> bool {
     match body.inner() {
         Body::PreVoteReply { .. }
         | Body::VoteReply { .. }

@@ -37,6 +37,10 @@ impl Route {
         self.all.contains(&address)
     }
 
+    pub(super) fn candidates(&self) -> &[SocketAddr] {
+        &self.all
+    }
+
     /// The address in use.
     pub(crate) fn current(&self) -> Option<SocketAddr> {
         self.chosen.or_else(|| self.all.first().copied())

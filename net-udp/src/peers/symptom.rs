@@ -23,6 +23,11 @@ struct Series {
 }
 
 impl Symptom {
+    /// Starts the wait anew at the next occurrence.
+    pub(super) fn interrupt(&mut self) {
+        self.series = None;
+    }
+
     /// Records an occurrence of the symptom. Returns true, only once, when the symptom has kept
     /// recurring for `patience`.
     pub(crate) fn occurs(&mut self, now: Time, patience: Duration) -> bool {

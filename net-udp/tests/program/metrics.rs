@@ -37,7 +37,8 @@ fn the_documented_export_shows_a_dead_node_as_dead() {
     let node = cluster.node(1, 1, &[]);
     until(|| {
         let text = export();
-        text.contains(&up(1)) && text.contains("biglock_has_leader{node=\"1\"} 1")
+        let has_leader = format!("biglock_has_leader{{address=\"{at}\",node=\"1\"}} 1");
+        text.contains(&up(1)) && text.contains(&has_leader)
     });
     drop(node);
     let text = export();
@@ -46,23 +47,37 @@ fn the_documented_export_shows_a_dead_node_as_dead() {
 }
 
 #[test]
-fn the_documented_exports_keep_the_previous_file_if_the_output_is_incomplete() {
-    for (file, label) in [("biglock.prom", ""), ("cluster2.prom", "cluster=\"2\",")] {
-        let folder = tempfile::tempdir().unwrap();
-        // Runs the script with a shell function in place of the binary.
-        let export = |body: &str| {
-            let script = format!("biglock() {{ {body}; }}\n{}", script_for(file));
-            let mut shell = Command::new("sh");
-            Program::start(shell.args(["-c", &script]).current_dir(&folder)).ended();
-            fs::read_to_string(folder.path().join(file)).expect("the export")
-        };
-        let complete = format!("biglock_up{{{label}address=\"a\"}} 1\n");
-        assert_eq!(export(r#"echo 'biglock_up{address="a"} 1'"#), complete);
-        let cannot_run = "return 126";
-        let is_an_empty_file = "return 0";
-        let fills_the_disk = r#"echo 'biglock_up{address="b"} 1'; return 1"#;
-        for failure in [cannot_run, is_an_empty_file, fills_the_disk] {
-            assert_eq!(export(failure), complete, "{failure}");
-        }
+fn the_documented_export_keeps_the_previous_file_if_the_output_is_incomplete() {
+    let (folder, file) = (tempfile::tempdir().unwrap(), "biglock.prom");
+    // Runs the script with a shell function in place of the binary.
+    let export = |body: &str| {
+        let script = format!("biglock() {{ {body}; }}\n{}", script_for(file));
+        let mut shell = Command::new("sh");
+        Program::start(shell.args(["-c", &script]).current_dir(&folder)).ended();
+        fs::read_to_string(folder.path().join(file)).expect("the export")
+    };
+    let complete = "biglock_up{address=\"a\"} 1\n";
+    assert_eq!(export(r#"echo 'biglock_up{address="a"} 1'"#), complete);
+    let cannot_run = "return 126";
+    let is_an_empty_file = "return 0";
+    let fills_the_disk = r#"echo 'biglock_up{address="b"} 1'; return 1"#;
+    for failure in [cannot_run, is_an_empty_file, fills_the_disk] {
+        assert_eq!(export(failure), complete, "{failure}");
+    }
+}
+
+#[test]
+fn the_alerts_use_only_metrics_that_a_leader_exports() {
+    let cluster = Cluster::start(2);
+    cluster.run(&["transfer", "1"]).succeeded();
+    cluster.expect(&["put", "a", "1"], "");
+    let exported = crate::process::status(&["--metrics", &cluster.addresses[0]]).stdout;
+    let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/alerts.yml");
+    let rules = fs::read_to_string(rules).expect("the rules");
+    let words = rules.split(|it: char| !it.is_alphanumeric() && it != '_');
+    let names = Vec::from_iter(words.filter(|word| word.starts_with("biglock_")));
+    assert!(names.len() > 10);
+    for name in names {
+        assert!(exported.contains(&format!("\n{name}{{address=")), "{name}");
     }
 }

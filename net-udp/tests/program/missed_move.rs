@@ -51,7 +51,7 @@ impl Nodes {
         stop(two);
         for _ in 0..moves {
             let node = format!("3={}", self.cluster.addresses[self.third + 1]);
-            self.call(&self.peers(3), &["members", "move", &node]);
+            self.call(&self.peers(3), &["members", "move", &node, "--force"]);
             stop(three);
             self.third += 1;
             three = self.start(3, 3, flags);

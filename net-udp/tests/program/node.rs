@@ -64,8 +64,8 @@ fn a_node_reports_every_change_and_loads_its_vote_again() {
         let ended = node.ended();
         ended.succeeded();
         assert!(ended.stdout.contains("\"event\":\"stopped\""), "{ended:?}");
-        // Logging is off by default.
-        assert_eq!(ended.stderr, "", "{ended:?}");
+        let logged = ended.stderr.split_once(" INFO ").expect("a line").1;
+        assert_eq!(logged, format!("node 1 leads term {now}\n"));
     }
 }
 
@@ -163,7 +163,11 @@ fn a_node_prints_when_it_is_ready_and_its_members() {
         node.signal(Signal::INT);
         let ended = node.ended();
         ended.succeeded();
-        assert_eq!(ended.stdout + &ended.stderr, "");
+        assert!(
+            ended.stdout.is_empty() && !ended.stderr.contains("WARN"),
+            "{ended:?}"
+        );
+        let (_, who) = who.split_once(" INFO ").expect("a level");
         (who.to_string(), page.stdout)
     };
     let silent = Silent::nodes(&[1, 2, 3]);
@@ -243,7 +247,9 @@ fn status_prints_the_state_of_a_node() {
         "\nbiglock_udp_replayed_total{node=\"1\"} 0\n",
     ] {
         assert!(
-            metrics.stdout.contains(line),
+            metrics
+                .stdout
+                .contains(&line.replace('{', &format!("{{address=\"{addr}\","))),
             "{line:?} is not in {metrics:?}"
         );
     }
@@ -256,7 +262,7 @@ fn status_prints_the_state_of_a_node() {
     node.signal(Signal::INT);
     let ended = node.ended();
     ended.succeeded();
-    assert_eq!(ended.stderr, "");
+    assert!(!ended.stderr.contains("WARN"), "{ended:?}");
     run(&["status", &addr, "--timeout-ms=200"]).exited_with(6, &[&addr]);
 }
 
@@ -377,7 +383,7 @@ fn rust_log_enables_logging() {
     };
     for filter in ["biglock=info", "biglock::node::engine=info"] {
         let node = logging(filter);
-        node.error_line(&["INFO", "biglock::node::engine: leader", "term=1"]);
+        node.error_line(&["INFO", "biglock::node::engine: node 1 leads", "term=1"]);
     }
 
     let bad = logging("biglock=loud").ended();

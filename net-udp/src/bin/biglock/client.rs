@@ -13,6 +13,7 @@ use std::process::ExitCode;
 
 use crate::errors;
 use cluster::Cluster;
+pub use members::pause;
 
 /// The subcommands.
 #[derive(Debug, clap::Subcommand)]

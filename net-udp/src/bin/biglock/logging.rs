@@ -1,5 +1,6 @@
 //! Sets up logging. Warnings and log lines go to standard error, so they never mix with results. A
-//! node prints warnings by default, unless `RUST_LOG` sets a level that excludes them.
+//! node prints warnings and changes of leader or members by default, unless `RUST_LOG` sets a level
+//! that excludes them.
 
 pub mod line_queue;
 pub mod stderr;
@@ -11,6 +12,7 @@ use std::io::{self, IsTerminal};
 use anyhow::Context;
 use tracing::Subscriber;
 use tracing_subscriber::filter::{EnvFilter, FilterExt, LevelFilter, Targets, filter_fn};
+use tracing_subscriber::layer::Filter;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
 
@@ -24,6 +26,18 @@ fn warnings() -> Targets {
         .with_target("biglock", LevelFilter::WARN)
         // Hide the transport's configuration warnings, because the binary does its own checks.
         .with_target("biglock_udp::transport::config", LevelFilter::OFF)
+}
+
+/// A filter for what a node prints without `RUST_LOG`.
+fn node_defaults<S>() -> impl Filter<S> {
+    let targets = warnings()
+        .with_target("biglock::node", LevelFilter::INFO)
+        // The line about the lost leader already names this cause.
+        .with_target("biglock::node::process_checks", LevelFilter::WARN);
+    // Leave out the terms in which no leader is known, because each election begins one.
+    targets.and(filter_fn(|event| {
+        event.fields().field("change").is_none() || event.fields().field("leader").is_some()
+    }))
 }
 
 /// Returns a subscriber that prints only warnings, and starts each line with `prefix`.
@@ -45,7 +59,7 @@ fn has_level(filter: &str, target: &str) -> bool {
 }
 
 /// Returns the subscriber for `biglock node`. It logs whatever `RUST_LOG` selects, plus the
-/// warnings of targets for which `RUST_LOG` sets no level.
+/// default events of targets for which `RUST_LOG` sets no level.
 ///
 /// # Errors
 /// If `RUST_LOG` is not a valid filter.
@@ -53,7 +67,7 @@ pub fn of_node() -> anyhow::Result<impl Subscriber + for<'a> LookupSpan<'a> + Se
     let filter = std::env::var("RUST_LOG").unwrap_or_default();
     let layer = if filter.trim().is_empty() {
         WarningPrinter { prefix: "" }
-            .with_filter(warnings().and(WarningLimit::new()))
+            .with_filter(node_defaults().and(WarningLimit::new()))
             .boxed()
     } else {
         let selected = EnvFilter::try_new(&filter).with_context(|| {
@@ -62,7 +76,8 @@ pub fn of_node() -> anyhow::Result<impl Subscriber + for<'a> LookupSpan<'a> + Se
                  write for example RUST_LOG=biglock=debug"
             )
         })?;
-        let others = warnings().and(filter_fn(move |event| !has_level(&filter, event.target())));
+        let others =
+            node_defaults().and(filter_fn(move |event| !has_level(&filter, event.target())));
         tracing_subscriber::fmt::layer()
             .with_writer(|| Stderr)
             .with_ansi(io::stderr().is_terminal())

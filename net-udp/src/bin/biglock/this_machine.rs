@@ -2,9 +2,26 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// Whether `ip` is an address of this machine. Tests that by binding a socket, and sends nothing.
+use biglock_udp::internals::is_on_interface;
+
+/// Whether `ip` is known to be an address of this machine.
 pub fn has(ip: IpAddr) -> bool {
-    ip.is_loopback() || UdpSocket::bind((ip, 0)).is_ok()
+    ip.is_loopback() || ip.is_unspecified() || is_on_interface(ip).unwrap_or(false)
+}
+
+/// The address at which this machine reaches a socket that is bound to `listen`.
+pub fn address_of(mut listen: SocketAddr) -> SocketAddr {
+    if listen.ip().is_unspecified() {
+        // A container may have IPv6 sockets, but no IPv6 address.
+        let six = IpAddr::from(Ipv6Addr::LOCALHOST);
+        let has_six = listen.is_ipv6() && is_on_interface(six).unwrap_or(false);
+        listen.set_ip(if has_six {
+            six
+        } else {
+            Ipv4Addr::LOCALHOST.into()
+        });
+    }
+    listen
 }
 
 /// If `address` is a loopback address, returns the first of `others` that is on another machine and

@@ -44,7 +44,7 @@ fn a_loss_that_cannot_be_repaired_is_shown_and_fails_the_shutdown() {
     await_status(&[address], "do not restart this node");
     await_status(
         &["--metrics", address],
-        "biglock_disk_damaged{node=\"1\"} 1",
+        &format!("biglock_disk_damaged{{address=\"{address}\",node=\"1\"}} 1"),
     );
     cluster.expect(&["get", "a"], "\n");
 

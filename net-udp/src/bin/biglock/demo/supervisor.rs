@@ -414,6 +414,8 @@ impl<'a> Supervisor<'a> {
                     event.incarnation.node
                 )
             }
+            // The demo shows the changes of leader in its own way.
+            EventKind::Stderr(text) if text.split_whitespace().nth(1) == Some("INFO") => {}
             EventKind::Stderr(text) => {
                 self.last_errors
                     .insert(event.incarnation.node, text.clone());

@@ -87,9 +87,10 @@ impl<S> Filter<S> for WarningLimit {
         let period = periods.entry(metadata.name()).or_default();
         let left_out = period.admit(self.clock.now());
         if let Some(count @ 1..) = left_out {
-            print_stderr(format_args!(
-                "{count} warnings like the next one were suppressed"
-            ));
+            print_stderr(
+                Level::WARN,
+                format_args!("{count} warnings like the next one were suppressed"),
+            );
         }
         left_out.is_some()
     }

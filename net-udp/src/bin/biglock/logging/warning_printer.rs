@@ -1,9 +1,9 @@
-//! Prints the library's warnings to standard error, so that operators see them without `RUST_LOG`.
+//! Prints the library's events to standard error, so that operators see them without `RUST_LOG`.
 
 use std::fmt::Debug;
 
 use tracing::field::{Field, Visit};
-use tracing::{Event, Subscriber};
+use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
 use super::stderr::print_stderr;
@@ -13,7 +13,7 @@ use super::stderr::print_stderr;
 /// fix.
 const IDENTITY: &str = "biglock::identity";
 
-/// A layer that prints each event as a sentence, without time, level and target.
+/// A layer that prints each event as a sentence, without its target.
 pub struct WarningPrinter {
     /// Printed at the start of each line.
     pub prefix: &'static str,
@@ -23,12 +23,23 @@ impl<S: Subscriber> Layer<S> for WarningPrinter {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut warning = Warning::default();
         event.record(&mut warning);
-        let Warning { message, details } = warning;
+        let Warning {
+            message,
+            mut details,
+        } = warning;
+        let level = *event.metadata().level();
+        if level == Level::INFO {
+            // The fields of these events only repeat the message for programs.
+            details.clear();
+        }
         let remedy = match event.metadata().target() {
             IDENTITY => "; see `biglock status`",
             _ => "",
         };
-        print_stderr(format_args!("{}{message}{details}{remedy}", self.prefix));
+        print_stderr(
+            level,
+            format_args!("{}{message}{details}{remedy}", self.prefix),
+        );
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use biglock::Node;
 use biglock_udp::UdpTransport;
+use tracing::Level;
 
 use crate::logging::stderr::print_stderr;
 
@@ -23,18 +24,27 @@ impl Inspector {
     /// Prints what each thread is waiting for, which works even if the node's lock is stuck. Also
     /// prints the node's status if the lock can be acquired in time.
     pub fn inspect(&mut self, node: &Arc<Node>, transport: &UdpTransport) {
-        print_stderr(format_args!("the node's threads:"));
+        print_stderr(Level::WARN, format_args!("the node's threads:"));
         for doing in node.threads() {
-            print_stderr(format_args!("  {:<10} {}", doing.thread, doing.activity));
+            print_stderr(
+                Level::WARN,
+                format_args!("  {:<10} {}", doing.thread, doing.activity),
+            );
         }
         match self.status(node) {
-            Some(status) => print_stderr(format_args!("status: {status}")),
-            None => print_stderr(format_args!(
-                "status: unknown, because the lock was not available within {TIMEOUT:?}; \
+            Some(status) => print_stderr(Level::WARN, format_args!("status: {status}")),
+            None => print_stderr(
+                Level::WARN,
+                format_args!(
+                    "status: unknown, because the lock was not available within {TIMEOUT:?}; \
                  see `holds the lock` above"
-            )),
+                ),
+            ),
         }
-        print_stderr(format_args!("datagrams: {}", transport.counters()));
+        print_stderr(
+            Level::WARN,
+            format_args!("datagrams: {}", transport.counters()),
+        );
     }
 
     /// Reads the node's status on a helper thread, so that a stuck lock cannot block the caller.
@@ -78,9 +88,10 @@ pub fn watch_for_deadlocks() -> anyhow::Result<()> {
         .spawn(|| {
             for _ in crossbeam_channel::tick(Duration::from_secs(1)) {
                 for cycle in biglock::lock::find_deadlocks() {
-                    print_stderr(format_args!(
-                        "deadlock: these threads wait for each other\n{cycle}"
-                    ));
+                    print_stderr(
+                        Level::ERROR,
+                        format_args!("deadlock: these threads wait for each other\n{cycle}"),
+                    );
                 }
             }
         })

@@ -18,11 +18,16 @@ pub fn up(address: &impl Display, has_answered: bool) -> String {
     )
 }
 
-/// Formats all of a node's metrics, each with the node ID in its `node` label.
-pub fn page(report: &Report, details: &Details) -> anyhow::Result<String> {
+/// Formats all of a node's metrics. Each has the node ID as a label, and also the address, because
+/// nodes of several clusters may have the same ID on one machine.
+pub fn page(address: &impl Display, report: &Report, details: &Details) -> anyhow::Result<String> {
     let mut page = Page {
         text: String::new(),
-        node: report.status.id.0,
+        labels: format!(
+            "address={:?},node=\"{}\"",
+            address.to_string(),
+            report.status.id.0
+        ),
     };
     // Omit this counter, because the status reply does not carry it.
     let is_known = |name: &str| name != "biglock_commands_skipped_total";
@@ -78,12 +83,13 @@ pub fn page(report: &Report, details: &Details) -> anyhow::Result<String> {
 
 struct Page {
     text: String,
-    node: u64,
+    /// The labels that every sample has.
+    labels: String,
 }
 
 impl Page {
-    /// Adds a metric with one sample per `(labels, value)` pair. `labels` is appended to the `node`
-    /// label, so it must be empty or start with a comma.
+    /// Adds a metric with one sample per `(labels, value)` pair. `labels` is appended to the
+    /// common labels, so it must be empty or start with a comma.
     fn add<'a>(
         &mut self,
         name: &str,
@@ -95,10 +101,10 @@ impl Page {
         if values.peek().is_none() {
             return;
         }
-        let (text, node) = (&mut self.text, self.node);
+        let (text, common) = (&mut self.text, &self.labels);
         let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
         for (labels, value) in values {
-            let _ = writeln!(text, "{name}{{node=\"{node}\"{labels}}} {value}");
+            let _ = writeln!(text, "{name}{{{common}{labels}}} {value}");
         }
     }
 }

@@ -533,3 +533,67 @@ fn a_removed_node_is_forgotten_and_not_reported() {
     scene.unanswered(LONG, NEW);
     scene.warning(OLD, NEW);
 }
+
+/// The symptoms in `peers/unheard.rs`. Node 2 leads, and node 1 follows.
+#[test]
+fn a_follower_warns_once_if_the_leader_ignores_its_replies() {
+    let beat = HeartbeatRound::default();
+    let refusal = AppendResult::Conflict(biglock::raft::Conflict {
+        prev: 9,
+        term: None,
+        first: 1,
+    });
+    let matched = AppendResult::Matched(5);
+    for (answer, (prev, commit), source, warns) in [
+        (refusal, (9, 9), OLD, true),
+        (matched, (4, 5), OLD, true),
+        (matched, (5, 9), NEW, true),
+        // A healthy follower behind a NAT, one that lags far behind, and one with a hung disk.
+        (matched, (5, 5), NEW, false),
+        (matched, (0, 5), OLD, false),
+        (matched, (5, 9), OLD, false),
+    ] {
+        let (mut scene, (term, index)) = (Scene::new(OLD), (biglock::Term(1), prev));
+        let (prev, entries) = (Position { term, index }, Vec::new().into());
+        let heartbeat = Body::AppendEntries {
+            prev,
+            entries,
+            commit,
+            beat,
+        };
+        let reply = Body::AppendReply { beat, answer };
+        scene.exchange(DELAY, &reply, &[(heartbeat.clone(), source)]);
+        scene.assert_silent();
+        scene.exchange(LONG, &reply, &[(heartbeat, source)]);
+        let lines = scene.log.0.lock().unwrap();
+        assert_eq!(
+            lines.len(),
+            usize::from(warns),
+            "{answer:?}, {prev:?}, {commit}"
+        );
+        assert!(
+            lines
+                .iter()
+                .all(|line| line.contains(&format!("sends to {OLD}")))
+        );
+    }
+}
+
+#[test]
+fn a_campaign_also_goes_to_the_announced_address_until_one_answers_there() {
+    let mut scene = Scene::new(OLD);
+    scene.answered(OLD);
+    scene.announce(NEW);
+    let receivers = |scene: &Scene, body: Body| {
+        scene.take_sent();
+        scene.send(&body);
+        Vec::from_iter(scene.take_sent().into_iter().map(|(to, _)| to))
+    };
+    assert_eq!(receivers(&scene, heartbeat()), [at(OLD)]);
+    assert_eq!(receivers(&scene, pre_vote()), [at(NEW), at(OLD)]);
+    scene.answered(NEW);
+    let delivered = scene.transport.counters().delivered;
+    scene.answered(OLD);
+    assert_eq!(scene.transport.counters().delivered, delivered);
+    assert_eq!(receivers(&scene, pre_vote()), [at(NEW)]);
+}

@@ -105,8 +105,10 @@ fn make_voter(
         // A node that already has a membership of its own could never catch up, so reject it before
         // adding it. A matching cluster number does not rule out another cluster, because every
         // cluster has the number 1 by default.
+        let is_new = status.members.is_empty() && status.learners.is_empty();
         ensure!(
-            status.members.is_empty() && status.learners.is_empty(),
+            // Another run of this command may have added the node meanwhile.
+            is_new || list(client)?.0.contains_key(&id),
             "it already has members, from another cluster or from before it was removed. Its data \
              directory may hold the only copy of that data, so keep it. If the cluster in \
              --servers has your data, start a node with --join, an --id that this cluster has \
@@ -138,11 +140,11 @@ fn promote(
         let wait = cluster.time_to_answer(until.since(clock.now()));
         let answer = status_at(cluster, addr, members, wait);
         let mut refusal = None;
-        // Once the node lists itself as a learner, it has received the log up to the entry that
-        // added it, so try to promote it.
+        // Once the node lists itself, it has received the log up to the entry that added it, so try
+        // to promote it. That also succeeds if another run of this command has been quicker.
         if answer
             .as_ref()
-            .is_ok_and(|(_, status)| status.learners.contains(&id))
+            .is_ok_and(|(_, status)| status.learners.contains(&id) || status.members.contains(&id))
         {
             match client.change_members(Change::Promote(id)) {
                 Err(ClientError::Refused(why @ (Refused::CatchingUp { .. } | Refused::Silent))) => {
@@ -154,7 +156,7 @@ fn promote(
         if clock.now() >= until {
             break match (refusal, answer) {
                 (Some(why), _) => why.to_string(),
-                (None, Ok((at, status))) => progress::why_behind(cluster, at, &status),
+                (None, Ok((at, status))) => progress::why_behind(cluster, members, at, &status),
                 (None, Err(why)) => errors::with_causes(&why),
             };
         }

@@ -1,0 +1,116 @@
+//! The flags with which `status` and `ready` find their node, and the query of that node.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use biglock::NodeId;
+use biglock_udp::{Details, Keys, NodeAddress, Report, find_node, query_details_with_keys};
+
+use crate::node::settings::{NodeOptions, toml_file};
+use crate::value_parsers::{self, Servers};
+use crate::{shell, this_machine};
+
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// The address that the node listens on, e.g. 127.0.0.1:7001
+    #[arg(value_parser = address, required_unless_present = "config")]
+    addr: Option<NodeAddress>,
+    /// The node's own configuration file, which supplies its address, cluster number and key file;
+    /// the other arguments override it
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The other commands have this flag.
+    #[arg(long, hide = true, value_name = "ID=ADDR", value_parser = one_address)]
+    servers: Option<Servers>,
+    /// The cluster number; must match `biglock node --cluster` [default: 1]
+    #[arg(long, value_name = "N")]
+    cluster: Option<u64>,
+    /// The cluster's key file, as for `biglock node --key-file`
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+}
+
+/// Parses the node's address. Gives a specific error for the common mistake of using the
+/// `ID=ADDR,...` syntax of `--servers`.
+fn address(text: &str) -> Result<NodeAddress, String> {
+    if text.contains(['=', ',']) {
+        one_address(text)?;
+    }
+    value_parsers::address(text)
+}
+
+/// Always fails, with a message that the command takes one address rather than a server list.
+fn one_address(text: &str) -> Result<Servers, String> {
+    let Servers(servers) = text.parse()?;
+    let first = servers
+        .first()
+        .map(|peer| shell::word(&peer.addr.to_string()));
+    let first = first.unwrap_or_else(|| "127.0.0.1:7001".into());
+    Err(format!(
+        "this command asks one node, by its address alone: write for example `biglock status \
+         {first}`"
+    ))
+}
+
+/// Where a node is, and how to query it.
+pub struct OneNode {
+    pub address: NodeAddress,
+    pub cluster: u64,
+    /// The ID that the node must have, if the address is from a file that has one.
+    id: Option<NodeId>,
+    key_file: Option<PathBuf>,
+}
+
+/// A node's replies to the status and details queries.
+pub struct Answers {
+    /// The IP address that has replied.
+    pub at: SocketAddr,
+    pub report: Report,
+    pub details: Details,
+}
+
+impl OneNode {
+    pub fn new(flags: &Flags) -> anyhow::Result<OneNode> {
+        let file = match &flags.config {
+            Some(path) => toml_file::read(path)?.0,
+            None => NodeOptions::default(),
+        };
+        let listen = file.listen.filter(|at| at.port() != 0);
+        let listen = listen.map(|at| this_machine::address_of(at).into());
+        let address = flags.addr.clone().or(listen).context(
+            "the configuration file has no `listen` with a port: add it, or give the node's \
+             address as an argument",
+        )?;
+        Ok(OneNode {
+            address,
+            cluster: flags.cluster.or(file.cluster).unwrap_or(1),
+            id: file.id.filter(|_| flags.addr.is_none()).map(NodeId),
+            key_file: flags.key_file.clone().or(file.key_file),
+        })
+    }
+
+    /// Reads the key file. Call this once, because the file may be a pipe.
+    pub fn read_keys(&self) -> anyhow::Result<Option<Keys>> {
+        Ok(self.key_file.as_ref().map(Keys::read).transpose()?)
+    }
+
+    pub fn query(&self, keys: Option<&Keys>, timeout: Duration) -> anyhow::Result<Answers> {
+        let (at, report) = find_node(&self.address, self.cluster, timeout, keys)?;
+        let found = report.status.id;
+        ensure!(
+            self.id.is_none_or(|id| id == found),
+            "{found} listens on {at}, but the configuration file has another `id`: correct the \
+             file, or stop that node"
+        );
+        let details = query_details_with_keys(at, self.cluster, timeout, keys)?;
+        let details =
+            details.context("the node runs a release that is not supported: upgrade it")?;
+        Ok(Answers {
+            at,
+            report,
+            details,
+        })
+    }
+}
