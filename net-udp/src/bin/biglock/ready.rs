@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use biglock::{Clock, DiskCondition, Status};
+use biglock::{Clock, DiskCondition, NoLeader, Status};
 use biglock_udp::{Client, ClientConfig, Keys};
 
 use crate::client::pause;
@@ -87,6 +87,11 @@ fn check_status(
         bail!("{id} waits to be added with `biglock members add`");
     }
     if let Some(why) = no_leader {
+        // A refusal matters more than the election that it prevents.
+        let refusals = report
+            .mismatches()
+            .filter(|_| !matches!(why, NoLeader::Mismatched(_)));
+        let why = String::from_iter(refusals.map(|it| format!("{it}; "))) + &why.to_string();
         bail!(Negative::NoLeader(format!("{id} has no leader: {why}")));
     }
     ensure!(
