@@ -61,7 +61,7 @@ impl Site {
     /// Whether this site belongs to the storage, and can run while another thread uses the storage.
     /// That is so for every site except those that open and load it.
     pub(super) fn needs_storage_race(&self) -> bool {
-        let opens = ["open_in", "load"].contains(&self.function.as_str());
+        let opens = ["open_in", "recover", "load"].contains(&self.function.as_str());
         is_within(&self.place.file, "core/storage/src") && !opens
     }
 

@@ -96,6 +96,9 @@ pub enum Step {
     /// `Compact(kept)` makes the saved snapshot current, and compacts the log. The last `kept`
     /// entries that the snapshot covers stay readable.
     Compact(u64),
+    /// Makes the saved snapshot current, and restates the later entries, as the repair of lost
+    /// files does.
+    Restate,
     /// `Put(length)` writes one batch with a snapshot of `length` bytes and three entries. The
     /// snapshot ends beyond the current log, and the entries start at the snapshot's last index.
     Put(usize),
@@ -248,6 +251,16 @@ impl Driver {
                         .take(kept as usize)
                         .map(|(index, _)| *index)
                         .min();
+                    self.write(batch, true)?;
+                }
+            }
+            Step::Restate => {
+                if let Some(saved) = self.saved.take() {
+                    let from = saved.last.index + 1;
+                    let later = self.expected.entries.range(from..);
+                    let entries = Vec::from_iter(later.map(|(_, (entry, _))| entry.clone()));
+                    let mut batch = self.batch(0).with_snapshot(saved).with_log(from, entries);
+                    batch.repairs_files = true;
                     self.write(batch, true)?;
                 }
             }

@@ -10,7 +10,7 @@ use biglock::{Outside, Snapshot, SnapshotData, StorageError};
 use loom::thread;
 
 use super::super::reference::{WRONG_DATA, compare_data, head, snapshot};
-use super::super::workload::Step::{self, Append, Compact, Register, Replace, Stop};
+use super::super::workload::Step::{self, Append, Compact, Register, Replace, Restate, Stop};
 use super::super::workload::{CHUNK, RECEIVED, receive, save};
 use super::scene::Scene;
 use crate::harness::locked;
@@ -77,11 +77,15 @@ pub(super) const COMPACT_AND_APPEND: Operation = Write(&[Compact(0), Append(3, 2
 /// The write makes a job pause, and closing must end that pause.
 const APPEND_AND_STOP: Operation = Write(&[Append(1, 20), Stop]);
 
+/// The write that repairs lost files.
+const REPAIR: Operation = Write(&[Restate]);
+
 pub(super) const OPERATIONS: &[Operation] = &[
     Write(&[Append(3, 250)]),
     Write(&[Replace(1, 1, 30)]),
     Write(&[Register]),
     Write(&[Compact(1)]),
+    REPAIR,
     COMPACT_AND_FREE,
     COMPACT_AND_APPEND,
     APPEND_AND_STOP,
@@ -118,6 +122,7 @@ impl Operation {
     /// Whether this operation races with `later`, which does not precede it in [`OPERATIONS`].
     pub(super) fn can_race_with(self, later: Operation) -> bool {
         match (self, later) {
+            (REPAIR, _) => matches!(later, ReadAll | CheckFiles | OpenCurrent | Jobs),
             (COMPACT_AND_FREE, ReadOne | ReadAll | CheckFiles | DiscardPartial) => true,
             (COMPACT_AND_FREE, _) => later.thread() == Thread::Reader,
             (COMPACT_AND_APPEND, ReadAll | CheckFiles) => true,
@@ -196,7 +201,11 @@ fn write(scene: &Scene, steps: &[Step]) -> Result<(), StorageError> {
     if matches!(steps[0], Compact(_)) && driver.saved.is_none() {
         return Ok(());
     }
-    if scene.state.layout.has_other_log() {
+    let has_other_log = scene.state.layout.has_other_log();
+    if steps[0] == Restate && (has_other_log || !scene.state.has_warned()) {
+        return Ok(());
+    }
+    if has_other_log || steps[0] == Restate {
         // Such a write begins with I/O, but a racing thread must begin at the lock.
         scene.monitor.disturb(&mut Outside::caller());
     }
