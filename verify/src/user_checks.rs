@@ -28,6 +28,125 @@
 //!
 //! Loom also misses some orders of its own atomics, `try_lock` and `yield_now`. If your package
 //! uses them, its checks still run and pass, but hold only "in the searched part".
+//!
+//! # Searches and counts
+//!
+//! To find simple bugs quickly, the checker first allows only 1 preemption (forced thread switch)
+//! per execution, and then 2. The *main search* follows, with no preemption bound, and only its
+//! executions count towards the golden file.
+//!
+//! If a different Biglock release stored a count in the golden file, a mismatch only prints a note,
+//! because releases can search differently. Cargo ignores `build.rustflags` for the alias
+//! `interleave`, so add any flags that you need to the alias itself.
+//!
+//! # A node in a check
+//!
+//! | in production, a node | in a check |
+//! |---|---|
+//! | commits after `propose` returns | Followers reply instantly in the main search, so the commit happens inside `propose`. Additional searches try delayed replies, for up to about 5,000 executions each. If that is not enough, the verdict suggests `Setup::slow_network()`. |
+//! | times out requests | Timers fire when all threads are waiting, or when you call `pass_time`. |
+//! | starts its threads and holds an election | The node is already leader. During setup, its threads run only while your code waits. |
+//! | joins its threads in `shutdown` | The disk and apply threads may keep running until the scenario's `finally` check. |
+//! | stops when its last handle is dropped | If the check runs any of the node's threads, the node also stops when your last thread ends. |
+//!
+//! A deadlock in a state machine is real, unless its `is_instant` has made the check run `apply`
+//! inside `propose`. The node applies one command at a time, so `apply` must not wait for another
+//! proposal, or for a lock whose holder waits for a proposal.
+//!
+//! If a blocking function takes the `&Outside` token as an argument, the compiler stops you from
+//! calling it while holding a lock. `Node`'s methods do not take the token. To get this protection
+//! for them, write wrappers that do, like `Account::propose` in the example service.
+//!
+//! # Time
+//!
+//! In a check, any wait with a deadline can time out at any point. This includes node calls such as
+//! `wait_for`.
+//!
+//! Real timeouts can fire late, so a check with deadlines is searched three times: with every
+//! timeout firing on time, 1 ms late, and after twice its duration.
+//!
+//! A monitor's clock is virtual, and normally advances only during a wait with a deadline. To test
+//! something like a lease expiring between two critical sections, add a thread that calls
+//! `pass_time`. When choosing times, note that the node's clock starts at 100 ms, and that its
+//! requests time out after 300 ms.
+//!
+//! A deadline can hide a missing broadcast, because the thread still wakes up when the deadline
+//! expires. Use `wait_checked` instead of `wait_until` to make such a lost wake-up fail the check.
+//!
+//! The verdict mentions two limits when they apply:
+//!
+//! - A loop of timed waits could make the search infinite. So if a thread waits again after three
+//!   timeouts, the rest of that execution runs on one fixed schedule.
+//! - A check that calls `pass_time` takes over the clocks of its monitors and the node. Deadlines
+//!   then expire only when `pass_time` reaches them.
+//!
+//! # Late replies
+//!
+//! A follower's reply can arrive after any timeout, however long. A check therefore fails if its
+//! code proposes a command again after one second, because the command runs twice if the reply is
+//! merely late. By default, the searches with late replies have a budget. Use `slow_network()` to
+//! search all of them.
+//!
+//! If your program may assume that replies are never late, state that with `timely_replies()`. The
+//! check then holds only "in the searched part". The assumption covers only the followers' replies:
+//! a call that waits for another thread, such as the node's apply thread, can still time out.
+//!
+//! # Further limits
+//!
+//! | not explored | consequence |
+//! |---|---|
+//! | other nodes and elections | the followers' replies are scripted |
+//! | std's locks, atomics and channels | races on them are missed, and blocking on them hangs; use a `Monitor` |
+//! | some orders of loom's own atomics, `try_lock` and `yield_now` | the checks hold only in the searched part; use a `Monitor` |
+//! | thread switches between lock acquisitions | a thread runs uninterrupted until it next requests a lock; the finer search samples more switches |
+//! | threads that your program spawns | turn the thread's body into a method, and pass it to `Scenario::thread` |
+//! | hash order, `Instant`, random numbers | the check fails if they affect a thread's behaviour; use `BTreeMap` and the monitor's clock |
+//! | a busy-polling loop | no other thread runs, and the check fails; use `wait_until` |
+//! | thread-locals and statics | all threads share them, and they keep their values between executions |
+//! | more than 8 MB of stack | the check fails and reports this limit |
+//!
+//! The first lock that each thread takes must belong to the node or to one of the scenario's
+//! monitors. An `invariant` closure must not call the node or enter a monitor. If you break either
+//! rule, the check fails with an explanation.
+//!
+//! The checker finds locks and atomics by scanning `src/` and `tests/` for type names such as
+//! `Mutex`, `RwLock` and `AtomicU64`, unless they come from `loom` or `biglock`. If your package
+//! uses loom directly, the scan also looks for loom's atomics, `try_lock`, `yield_now` and similar
+//! calls.
+//!
+//! The scan cannot tell which checks run that code, so the verdict names the file and line for all
+//! of them. The exit status and `--json` are not affected. The scan misses other packages, and loom
+//! renamed in `Cargo.toml`.
+//!
+//! # The finer search
+//!
+//! The main search switches threads only when one requests a lock, so it can miss races in code
+//! outside critical sections. After a check has passed, a *finer search* tries some additional
+//! schedules:
+//!
+//! | in the finer search | finds, for example |
+//! |---|---|
+//! | threads also switch after an unlock | messages numbered under the lock, but sent out of order after it |
+//! | threads also switch before reading a `KvStore`, except in critical sections and invariants | two reads that assume the same state |
+//! | a notified thread can wake as late as 1 ms before its deadline | a lease that expires during the wait |
+//!
+//! The finer search is not exhaustive. It tries schedules with few preemptions first, and stops
+//! when its budget runs out. The budget, shown in the verdict, is one fifth as many executions as
+//! the check's other searches, but at least 200.
+//!
+//! If the check's threads use timed waits, the finer search runs twice, each time with the full
+//! budget. In the first run, a notified thread wakes immediately. The second run simulates a slow
+//! scheduler: a notified thread wakes only just before its timeout. Timeouts themselves always fire
+//! on time, and the node's replies are delayed only if you use `slow_network()`.
+//!
+//! A failure in the finer search fails the check, with a diagram. If the finer search only blocks
+//! for five seconds on a std lock or channel, it ends early, and the check holds "in the searched
+//! part".
+//!
+//! The finer search can fail a correct program, if the check records a result just after unlocking
+//! and assumes that no other thread ran in between. Record the result inside the critical section.
+//! If you cannot, add `.without_finer_search()` to the `Check`, which then holds only "in the
+//! searched part".
 
 mod counts;
 

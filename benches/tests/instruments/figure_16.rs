@@ -33,7 +33,7 @@ fn with_table(page: &str, table: &str) -> String {
     lines.map(|line| format!("{line}\n")).collect()
 }
 
-/// Removes the columns that the benchmark prints but the manual omits.
+/// Removes the rows and columns that the benchmark prints but the manual omits.
 fn shortened(table: &str) -> String {
     let heading = table.lines().next().expect("a heading");
     let shorten = |row: &str| {
@@ -41,7 +41,12 @@ fn shortened(table: &str) -> String {
         let kept = cells.filter(|(_, name)| !["mean", "p90", "max"].contains(&name.trim()));
         Vec::from_iter(kept.map(|(cell, _)| cell)).join("|") + "\n"
     };
-    table.lines().map(shorten).collect()
+    let defaults = table
+        .lines()
+        .skip_while(|row| !row.starts_with("| 150-300"));
+    (table.lines().take(2).chain(defaults.take(4)))
+        .map(shorten)
+        .collect()
 }
 
 #[test]

@@ -331,7 +331,7 @@ fn only_files_that_exist_are_named() {
 
 #[test]
 fn the_manual_has_the_names_of_the_rows_in_criterion() {
-    let page = include_str!("../../../docs/methods.md");
+    let page = include_str!("../../README.md");
     let rows = ELECTIONS.rows.iter().chain(COMMITS.rows);
     for row in rows.filter(|row| row.nodes == 3) {
         let cells = format!("| {} | `{}` |", row.label(), row.benchmark());

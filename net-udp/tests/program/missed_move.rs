@@ -1,4 +1,4 @@
-//! Moves node 3 of three while node 2 is down, as `docs/operations.md` describes. Node 1 stops
+//! Moves node 3 of three while node 2 is down, as `docs/members.md` describes. Node 1 stops
 //! before node 2 returns, so node 2 can learn the new address only from its `--peers`.
 
 use biglock_launcher::{Signal, address_list};

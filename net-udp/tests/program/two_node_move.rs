@@ -1,4 +1,4 @@
-//! Moves a node of a two-node cluster, as `docs/operations.md` describes. The address change needs
+//! Moves a node of a two-node cluster, as `docs/members.md` describes. The address change needs
 //! both nodes to commit, so it must be announced before the node leaves its old address.
 
 use biglock_launcher::{Signal, address_list};

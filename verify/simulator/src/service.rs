@@ -68,6 +68,46 @@ use super::workload::{NextCommand, ServiceCall, ServiceClient, ServiceHistory};
 ///     })
 ///     .run();
 /// ```
+///
+/// # Seeds and time
+///
+/// `BIGLOCK_SEEDS=1001-2000` selects a range of seeds. A seed reproduces a run exactly, provided
+/// that the workload uses only its `client` argument, and that equal states produce snapshots of
+/// equal length.
+///
+/// The `model` closure does not receive the log entry's timestamp. If a reply depends on that
+/// timestamp (`at.time`), include it in the reply.
+///
+/// # Built-in checks
+///
+/// Even without an invariant or a model, the test checks that your state machine is deterministic
+/// and that its snapshots work. It replays the committed log on extra instances, each under a
+/// different condition. All must produce the same replies and state as a reference instance.
+///
+/// | the extra instance | bug that it exposes |
+/// |---|---|
+/// | simply replays the log | `apply` depends on hash order, the clock, random numbers or shared data |
+/// | runs in a later wall-clock second (the test waits up to a second for this) | `apply` depends on the clock |
+/// | gets the commands in different batches | a reply depends on batch boundaries |
+/// | takes a snapshot | `snapshot` or `freeze` changes the state |
+/// | starts from a snapshot | the snapshot omits a field, or `restore` fails |
+/// | applies commands, and then restores a snapshot | `restore` keeps old state |
+/// | restores a snapshot written some time after `freeze` | later commands change the frozen state |
+///
+/// States are compared by their snapshots, unless you supply `same_state`. Different bytes do not
+/// prove that the states differ, because a `HashMap`, for example, serializes in random order. The
+/// test therefore restores and re-serializes both snapshots several times, and reports a mismatch
+/// only if neither snapshot's bytes ever change.
+///
+/// # What it does not find
+///
+/// - A field that is missing from snapshots but affects no reply, unless `same_state` or an
+///   invariant reads it.
+/// - A dependence on the wall clock that takes more than a second to show, such as an expiry.
+/// - Bugs outside the state machine. Every simulated operation goes through the log, so direct
+///   reads of your local state are not tested.
+/// - Bugs in the crash recovery of on-disk state, because a simulated node always restarts with an
+///   empty state machine.
 #[must_use = "a test does nothing until `run` is called"]
 pub struct ServiceTest<M> {
     service: Service<M>,

@@ -11,6 +11,12 @@
 //! The first wait is three maximum election timeouts plus one second. The wait returns to that
 //! value when an unreachable voter comes back. The node's once-a-second check of its files counts
 //! as a read.
+//!
+//! A hung volume goes unnoticed if the file system answers from its cache.
+//!
+//! A leader may see its state machine's progress only every 64 commands. With the default timeouts,
+//! commands that take over 30 ms each can thus look blocked, and the leader steps down if its reads
+//! also hang. Raise the timeouts to avoid this.
 
 use std::time::Duration;
 

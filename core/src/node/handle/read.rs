@@ -31,6 +31,10 @@ impl Node {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
+    /// Without a barrier, a follower's state can be stale. It learns of a commit only with the
+    /// leader's next message, and under load it batches entries for up to 2 ms before applying
+    /// them.
+    ///
     /// # Errors
     /// If no leader responds for several election timeouts, too many reads are pending, or the node
     /// stops. Also if the read index is not committed on this node within ten election timeouts.

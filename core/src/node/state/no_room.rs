@@ -13,6 +13,22 @@
 //!
 //! The pause grows from 4 to 64 times the maximum election timeout. Requesting a snapshot shortens
 //! it to one timeout.
+//!
+//! # The log has priority
+//!
+//! A node needs its log to keep serving, so the log takes priority over snapshots. A new snapshot
+//! must fit next to the previous one and leave 2 MiB free (or its own size, if smaller). Otherwise
+//! the node abandons it, and `snapshot` and `backup` fail.
+//!
+//! If a log write runs out of space, the node deletes unfinished and obsolete files, even one that
+//! a backup is reading, and retries once. It exits if the retry fails. So a snapshot that briefly
+//! fills the disk does not stop the node, except in these cases:
+//!
+//! - The file system (NFS, for example) reports a full disk only on fsync, which is never retried.
+//! - An on-disk state machine runs out of space while applying a command.
+//! - The node has to delete an obsolete snapshot that it is still restoring. A restart restores the
+//!   newer snapshot.
+//! - The snapshot belongs to another node on the same disk. Give each node its own disk or a quota.
 
 use super::NodeState;
 use crate::node::Stopped;

@@ -24,6 +24,22 @@
 //! At the limit on open files, the check cannot open the active segment, and so misses its loss
 //! until a descriptor is free. Knowing of the loss would not help: the next write would have to
 //! create a segment, and the node would stop when that fails.
+//!
+//! # Limits
+//!
+//! A node checks its files once a second. Each check includes at most 16 of the older log files, so
+//! with 320 of them it may take 20 seconds to notice a loss. The all-clear waits until every file
+//! has been seen again.
+//!
+//! A node whose own `SnapshotStore` wraps a built-in one only logs the warning. It neither shows
+//! nor repairs the loss, so request a snapshot on that node after each write.
+//!
+//! A repair deletes the older log files. If the new snapshot is then deleted too and the node
+//! crashes, `recover --salvage` can save less than it could have without the repair.
+//!
+//! If the volume of a `WithSnapshotFiles` is unmounted, the repair may save its snapshot in the
+//! empty mount point. When the volume returns and hides that snapshot, the node reports a new loss.
+//! Repair that loss too before you restart the node.
 
 mod needed;
 mod watch;

@@ -1,8 +1,7 @@
 //! Whatever a storage has loaded survives a power failure, even if the previous process never
 //! finished writing it.
 
-// A verbatim copy of the manual's code.
-#[rustfmt::skip]
+// A verbatim copy of the example's code.
 mod manual;
 
 use std::sync::Arc;
@@ -120,14 +119,14 @@ fn check<S: Storage>(open: impl Fn(&FakeDisk) -> Opened<S>) {
 }
 
 #[test]
-fn the_manual_prints_the_tested_storage() {
+fn the_example_is_the_tested_storage() {
     let read = |path| {
         let path = format!("{}/{path}", env!("CARGO_MANIFEST_DIR"));
         std::fs::read_to_string(path).unwrap()
     };
     let copy = read("tests/disk_storage/contract/durable_load/manual.rs");
     let code = &copy[copy.find("struct OneFile").unwrap()..];
-    assert!(read("../docs/storage-and-transport.md").contains(code));
+    assert!(read("examples/one_file_storage.rs").contains(code));
 }
 
 #[test]

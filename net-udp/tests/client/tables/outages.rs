@@ -44,7 +44,7 @@ struct Cell {
 
 impl Cell {
     /// Whether the next attempt may come after the deadline, depending on the jitter.
-    /// docs/network.md states these limits.
+    /// The documentation of `Client` states these limits.
     fn is_beyond_the_limits(&self) -> bool {
         let (ends_late, is_total) = (self.outage_percent > 50, self.unreachable.len() == 3);
         match (self.call, self.history) {

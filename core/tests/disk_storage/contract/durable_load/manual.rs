@@ -1,4 +1,4 @@
-//! The storage that docs/storage-and-transport.md prints, on a fake disk.
+//! The storage of examples/one_file_storage.rs, on a fake disk.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -21,7 +21,10 @@ struct OneFile {
 
 impl OneFile {
     fn new(folder: &Path) -> OneFile {
-        OneFile { folder: folder.into(), stored: Stored::default() }
+        OneFile {
+            folder: folder.into(),
+            stored: Stored::default(),
+        }
     }
 
     fn replace(&self, bytes: &[u8]) -> io::Result<()> {
@@ -56,7 +59,13 @@ impl Storage for OneFile {
 
     fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
         self.stored.apply(batch);
-        let Stored { founders, hard_state, snapshot, log, .. } = self.stored.clone();
+        let Stored {
+            founders,
+            hard_state,
+            snapshot,
+            log,
+            ..
+        } = self.stored.clone();
         let entries = Vec::from_iter(log.iter().map(|(_, entry)| entry.clone()));
         let mut whole = Batch::new(hard_state).with_log(log.first(), entries);
         (whole.founders, whole.snapshot) = (founders, snapshot);

@@ -1,7 +1,7 @@
 //! Checks that a healthy majority keeps serving while the other voters are degraded or down.
 //!
 //! Commits must never need an operator's help. A healthy follower may stay behind in only one
-//! state, which `docs/recovery.md` describes under "Hung disks": the leader's reads hang, it has
+//! state: the leader's reads hang, it has
 //! stepped down for them, and it was re-elected. The test then transfers the leadership, as the
 //! manual advises, and the follower must catch up.
 

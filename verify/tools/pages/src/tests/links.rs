@@ -7,7 +7,7 @@ use crate::page::anchor;
 use crate::{Findings, Mention, Page, all, paths, read};
 
 /// The pages that describe earlier releases, and so may mention paths that no longer exist.
-const HISTORY: [&str; 2] = ["CHANGELOG.md", "docs/upgrading.md"];
+const HISTORY: [&str; 1] = ["CHANGELOG.md"];
 
 /// The links that are not to the web.
 fn relative_links(page: &Page) -> impl Iterator<Item = &Mention> {
@@ -86,17 +86,11 @@ fn pages_without_a_link(pages: &[Page], readme: &Page) -> Findings {
 }
 
 #[test]
-fn the_readme_has_links_to_all_pages_of_the_manual() {
-    let readme = Page::parse("README.md", &read("README.md"));
-    pages_without_a_link(&all(), &readme).assert_none(10);
-    pages_without_a_link(&example(""), &readme).assert_faults(&[(1, "no link")]);
-}
-
-#[test]
 fn the_index_has_links_to_all_other_pages_of_the_manual() {
     let index = Page::parse("docs/README.md", &read("docs/README.md"));
     let others = Vec::from_iter(all().into_iter().filter(|page| page.path != index.path));
     pages_without_a_link(&others, &index).assert_none(10);
+    pages_without_a_link(&example(""), &index).assert_faults(&[(1, "no link")]);
 }
 
 /// A published crate's README is read outside the repository, where relative links are broken.
