@@ -24,7 +24,7 @@ const USAGE: &str = "usage: votes init ID DIR | node ID DIR | join ID DIR | vote
                      | total | upgrade";
 
 #[derive(Serialize, Deserialize)]
-pub struct Vote(String);
+struct Vote(String);
 
 impl Command for Vote {
     type Reply = u64;
@@ -35,7 +35,7 @@ mod v1 {
     use super::*;
 
     #[derive(Default, Serialize, Deserialize)]
-    pub struct Votes(pub BTreeMap<String, u64>);
+    pub(super) struct Votes(pub BTreeMap<String, u64>);
 
     impl State for Votes {
         type Command = Vote;

@@ -136,9 +136,10 @@ fn a_learner_reported_as_behind_is_a_voter_if_the_members_show_it() {
         let address = None;
         let mut is_first = true;
         let fake = lists(Some(MemberInfo { voter, address }), move |_, _| {
-            let why = match std::mem::take(&mut is_first) || !voter {
-                true => Refused::CatchingUp { entries: 7 },
-                false => Refused::Change(BadChange::NoDifference(FOUR)),
+            let why = if std::mem::take(&mut is_first) || !voter {
+                Refused::CatchingUp { entries: 7 }
+            } else {
+                Refused::Change(BadChange::NoDifference(FOUR))
             };
             vec![Outcome::Refused(why)]
         });
