@@ -39,7 +39,7 @@ const TABLE: [(&str, &str); 13] = [
     ("-", "......... .. . ... .. ..R"),
     ("-1", "......... .. . ... .. .RR"),
     ("-2.5", "......... .. . ... .. .RR"),
-    ("-h", "HHHHHHHHH R. H ... .. RRH"),
+    ("-h", "RRHRRHRRH R. R ... .. RRH"),
     ("-hello", "RRRRRRRRR R. R ... .. RRR"),
     ("-f", "RRRRRRRRR R. R ... .. RRR"),
     ("-f=x", "RRRRRRRRR R. R ... .. RRR"),
@@ -74,6 +74,24 @@ fn a_mistyped_flag_is_never_taken_as_data() {
         }
     }
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn data_that_asks_for_the_help_is_no_success() {
+    for word in ["-h", "--help"] {
+        for place in [
+            "put k W",
+            "append W v",
+            "cas k W",
+            "get W",
+            "delete W",
+            "list W",
+        ] {
+            let place = place.replacen(' ', " --servers=127.0.0.1:1 ", 1);
+            assert_eq!(outcome(word, &place), 'R', "{word} in {place}");
+        }
+        assert_eq!(outcome(word, "put W"), 'H');
+    }
 }
 
 #[test]

@@ -40,10 +40,13 @@ fn parse(command: &Command) -> Option<Result<(), String>> {
     // An option that accepts a leading hyphen may take the first as its value.
     words.extend(["--help", "--help"]);
     let output = biglock(&words).output().expect("the program starts");
-    Some(if output.status.success() {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    // A command with keys or values refuses the flag, but only after parsing the words before it.
+    let is_parsed = output.status.success() || stderr.contains("a word asks for the help");
+    Some(if is_parsed {
         Ok(())
     } else {
-        Err(String::from_utf8_lossy(&output.stderr).into())
+        Err(stderr.into())
     })
 }
 
