@@ -133,13 +133,15 @@ impl Records {
 
     /// Records an ack or a reply fragment. The node then counts as active for
     /// `max(period, 2 × time since its previous such datagram)`. The second term allows for the
-    /// long gaps on a slow link.
+    /// long gaps on a slow link. For a reply's first fragment, that time starts at the request.
     pub(super) fn on_part(&mut self, now: Time, (node, address): Source, stage: Stage) {
         if let Some(record) = self.by_address.get_mut(&address)
             && record.may_have_request
         {
             let previous = record.activity.filter(|it| it.is(node, stage));
-            let latest_gap = previous.map_or(Duration::ZERO, |it| now.since(it.at));
+            let requested = record.sent_at.filter(|_| stage == Stage::Answering);
+            let gap_start = previous.map(|it| it.at).or(requested);
+            let latest_gap = gap_start.map_or(Duration::ZERO, |at| now.since(at));
             record.renew(now, node, stage, self.period.max(2 * latest_gap));
         }
     }
