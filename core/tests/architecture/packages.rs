@@ -159,7 +159,6 @@ fn code_that_users_compile_embeds_only_files_of_its_own_package() {
     };
     let files = sources().filter(embeds_foreign_file).map(|(path, _)| path);
     let exceptions = [
-        "benches/tests/instruments/overview.rs",
         // The `user-checks` feature does not depend on this package.
         "core/small/tests/loom/source.rs",
         // It embeds the manual only for doctests.
