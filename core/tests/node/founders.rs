@@ -239,7 +239,10 @@ fn a_joined_node_starts_no_new_cluster() {
         let why = start(&disk, Config::new(1, members))
             .expect_err("a node with other members does not start");
         assert!(why.contains("first started to join"), "{why}");
-        assert!(why.contains("configure it to join again"), "{why}");
+        assert!(
+            why.contains("again (`Config::joining` or `--join`)"),
+            "{why}"
+        );
     }
     log(&disk, [(1, false), (2, true)]);
     start(&disk, Config::joining(1)).expect("the same");

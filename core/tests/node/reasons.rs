@@ -91,8 +91,8 @@ fn votes_are_missing() {
     assert!(matches!(why(&bench), NoLeader::VotesMissing(_)));
     assert_eq!(
         sentence(&bench),
-        "node 1: candidate in term 1, no leader: asks for votes (5.2): has 1 of 2; node 3 \
-         refused, it voted for another; node 2 has not answered"
+        "node 1: candidate in term 1, no leader: asks for votes (Raft paper, 5.2): has 1 of 2; \
+         node 3 refused, it voted for another; node 2 has not answered"
     );
 }
 
