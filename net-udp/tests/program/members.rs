@@ -139,7 +139,11 @@ fn a_needed_voter_is_removed_by_force() {
         &known,
         "--timeout-ms=1000",
     ];
-    run(&remove).exited_with(5, &["no answer within 1s"]);
+    let uncommitted = run(&remove);
+    // The leader loses its majority, and steps down either before the timeout or after it.
+    let has_stepped_down = uncommitted.status.code() == Some(5);
+    let code = if has_stepped_down { 5 } else { 6 };
+    uncommitted.exited_with(code, &["no answer within 1s"]);
     let three = cluster.node(3, 3, &[]);
     cluster.nodes.push(three);
     cluster.expect(&["put", "a", "3"], "");

@@ -28,8 +28,9 @@ impl Move {
         moving.restart_node_2(moving.new.clone());
         // Otherwise node 1 could still be the leader, and accept the change before it steps down.
         moving.restart_node_1(moving.cluster.servers(2));
-        let announced = moving.announce("--timeout-ms=3000");
-        announced.exited_with(6, &["cannot move node 2", "within 3s"]);
+        // The client gives up well before node 1 would answer, after 3 s, that it has no leader.
+        let announced = moving.announce("--timeout-ms=1000");
+        announced.exited_with(6, &["cannot move node 2", "within 1s"]);
         moving
     }
 
