@@ -34,3 +34,9 @@ fn a_follower_catches_up_after_a_transfer_from_a_leader_with_hung_reads() {
 fn a_majority_keeps_serving_after_a_slow_leader_steps_down() {
     lab::swarm::snapshots(882_000_278);
 }
+
+/// With this seed, a lagging follower needs three slow snapshot transfers in a row.
+#[test]
+fn a_follower_catches_up_after_three_snapshot_transfers() {
+    lab::holes::snapshots_in_many_pieces(12_850_224);
+}
