@@ -40,3 +40,10 @@ fn a_majority_keeps_serving_after_a_slow_leader_steps_down() {
 fn a_follower_catches_up_after_three_snapshot_transfers() {
     lab::holes::snapshots_in_many_pieces(12_850_224);
 }
+
+/// With this seed, a node with a slow disk and no election backoff keeps the other nodes, which do
+/// back off, from electing a leader.
+#[test]
+fn a_majority_elects_a_leader_once_a_slow_node_without_backoff_is_disconnected() {
+    lab::swarm::snapshots(12_850_698);
+}
