@@ -7,6 +7,7 @@ use biglock::node::{NoLeader, NodeThreads, Responder};
 use biglock::raft::{Body, Change, ChangeRefused};
 use biglock::{ChangeError, HardState, Node, NodeId, Outside, Stopped, Stored, Term};
 
+use crate::checker;
 use crate::harness::{Model, Topic};
 use crate::world::{DEADLINE, NodeSpec, Wire, World, at, message, noop};
 
@@ -67,6 +68,9 @@ fn first_election(world: &World) {
             !has_leader || (members == 3 && (1..=3).all(has_voted)),
             "a cluster is founded without the consent of all its initial members"
         );
+        // All threads have finished. Whichever was last takes this lock, which `cargo verify audit`
+        // would count as a different lock order if loom were still exploring.
+        checker::stop_exploring();
         let status = hearer.status(&mut Outside::claim("caller"));
         if let Some(NoLeader::LostData { .. }) = status.no_leader {
             world.reached("a member has lost its data");

@@ -23,7 +23,7 @@ use biglock_spec::snapshot_files::SnapshotFiles;
 use bytes::Bytes;
 
 use super::claims::{self, Durable};
-use super::peers::{OWN, Peers};
+use super::peers::{FIRST_LEADER, OWN, Peers};
 use super::schedule::{Schedule, Side};
 use super::states::Setup;
 use crate::harness::locked;
@@ -92,6 +92,10 @@ impl Fakes {
             disk = disk.with_entries([Entry { payload, ..noop(1) }]);
             disk.hard_state.term = Term(1);
             identity.registry = Some((1, registry));
+        } else if setup == Setup::NewCluster {
+            // An initial member without this vote would conclude from the leader's first entry that
+            // it has lost its data, and ignore all further inputs.
+            (disk.hard_state.term, disk.hard_state.voted_for) = (Term(1), Some(FIRST_LEADER));
         }
         let is_in_memory = setup == Setup::InMemory;
         let record = Record {
@@ -209,6 +213,10 @@ impl Storage for Fakes {
     }
 
     fn is_instant(&self) -> bool {
+        self.setup == Setup::InMemory
+    }
+
+    fn is_volatile(&self) -> bool {
         self.setup == Setup::InMemory
     }
 

@@ -130,6 +130,12 @@ impl Subject {
             }
             is_possible
         });
+        // Such a node ignores almost every input, so its races would pass without testing anything.
+        let has_lost_data = subject.look(|node| node.raft.witness_of_loss().is_some());
+        assert!(
+            !has_lost_data,
+            "node 1 believes that it has lost its data, instead of being {origin}"
+        );
         subject
     }
 
