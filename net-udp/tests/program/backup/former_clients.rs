@@ -9,6 +9,7 @@ use biglock_udp::{ClientConfig, ClientError, KvClient, LastResponse};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
+use crate::identity::registered;
 use crate::process::run;
 
 /// The timeout of a client whose calls will fail.
@@ -95,6 +96,8 @@ fn a_recovered_cluster_is_another_cluster() {
     let mut cluster = Cluster::start(3);
     let path = |name: &str| cluster.folder.path().join(name).display().to_string();
     let (old, folder) = (path("old"), path("1"));
+    // A new cluster serves clients a moment before it has an identity that they could bind to.
+    registered(&cluster, 3);
     let mut former = clients(&cluster, SHORT);
     // This read shows that the survivor has these sessions. It misses the later ones.
     let one = format!("--servers={}", cluster.servers(1));
