@@ -18,9 +18,10 @@ const ORDINARY_SEEDS: u64 = 100;
 /// The lab tests that run a large table of cases for each seed, by the start of their names. One
 /// seed of these takes far longer than one of all other tests together, so they run only with the
 /// first seed of each range.
-const LARGE_TABLES: [&str; 5] = [
+const LARGE_TABLES: [&str; 6] = [
     "giving_way::every_combination",
     "missed_members::",
+    "slow_candidate::",
     "slow_leader::",
     "swarm::goals_are_reached",
     "timeout_ranges::",

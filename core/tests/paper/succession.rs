@@ -111,6 +111,27 @@ fn the_first_failed_election_widens_only_a_narrow_range_and_only_with_succession
 }
 
 #[test]
+fn without_succession_in_order_a_candidate_backs_off_only_if_it_uses_pre_vote() {
+    for pre_vote in [true, false] {
+        let mut cluster = Cluster::with(3, |settings| settings.pre_vote = pre_vote);
+        let mut has_backed_off_after_losing = |candidate| {
+            cluster.pass(8 * MAX);
+            cluster.time_out(candidate);
+            while let Some(next) = cluster.wire.first() {
+                cluster.deliver(next.from.0, next.to.0);
+                cluster.lose(|message| matches!(message.body, Body::VoteReply { .. }));
+            }
+            [1, 2, 3].map(|id| cluster.raft(id).has_lengthened_timeouts())
+        };
+        assert_eq!(has_backed_off_after_losing(2), [false; 3]);
+        assert_eq!(has_backed_off_after_losing(2), [false; 3]);
+        assert_eq!(has_backed_off_after_losing(2), [false, pre_vote, false]);
+        // The backoff ends when node 2 votes for another candidate.
+        assert_eq!(has_backed_off_after_losing(3), [false; 3]);
+    }
+}
+
+#[test]
 fn vote_requests_leave_during_the_write_and_the_win_waits_for_it() {
     let mut cluster = ordered(3, 1);
     cluster.stuck = Some(2);

@@ -41,9 +41,9 @@ fn a_follower_catches_up_after_three_snapshot_transfers() {
     lab::holes::snapshots_in_many_pieces(12_850_224);
 }
 
-/// With this seed, a node with a slow disk and no election backoff keeps the other nodes, which do
-/// back off, from electing a leader.
+/// With this seed, a node with a slow disk and without ordered succession keeps campaigning, while
+/// the other nodes have backed off.
 #[test]
-fn a_majority_elects_a_leader_once_a_slow_node_without_backoff_is_disconnected() {
+fn a_slow_candidate_does_not_keep_a_majority_from_electing_a_leader() {
     lab::swarm::snapshots(12_850_698);
 }

@@ -45,7 +45,7 @@ const FIRST_RETRY_DIVISOR: u32 = 16;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Succession {
     /// Whether followers campaign in order of node ID. If false, timeouts are random as in the
-    /// paper, and the other fields are unused.
+    /// paper, and backoff is limited as [`Raft::record_election`] describes.
     is_ordered: bool,
     /// The term and the time of the latest message from a leader.
     contact: Option<(Term, Time)>,
@@ -173,8 +173,18 @@ impl Raft {
     /// If the node campaigns again before a leader commits an entry, the election counts as failed,
     /// and repeated failures lengthen the timeouts. A pre-vote without replies is not recorded,
     /// because longer timeouts do not help when the other nodes are down.
+    ///
+    /// Without ordered succession, only the node's own elections count, and only if it uses
+    /// pre-vote. A candidate that never wins must back off, because its campaigns restart the
+    /// timers of voters that have backed off. For the same reason, a vote for another candidate
+    /// ends this node's backoff, since that candidate may have none.
     pub(super) fn record_election(&mut self) {
-        self.ext.succession.awaits_result = self.ext.succession.is_ordered;
+        let is_ordered = self.ext.succession.is_ordered;
+        let is_own = self.hard_state().voted_for == Some(self.id());
+        if !is_ordered && !is_own {
+            self.set_failures(0);
+        }
+        self.ext.succession.awaits_result = is_ordered || (is_own && self.settings.pre_vote);
         self.ext.succession.slot_began = None;
     }
 

@@ -27,7 +27,7 @@ pub struct ElectionOptions {
     #[arg(long, value_name = "BOOL")]
     pub check_quorum: Option<bool>,
     /// Whether the followers of a failed leader start elections in a fixed order; false gives the
-    /// random timeouts of the Raft paper. Use the same value on all nodes [default: true]
+    /// random timeouts of the Raft paper [default: true]
     #[arg(long, value_name = "BOOL")]
     pub ordered_succession: Option<bool>,
     /// The leader lease: how long after an acknowledged heartbeat the leader serves reads without

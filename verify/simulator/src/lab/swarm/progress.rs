@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use biglock::raft::{Payload, Raft};
+use biglock::raft::Payload;
 use biglock::{NodeId, Term};
 
 use super::majority::Majority;
@@ -99,27 +99,7 @@ impl Swarm {
         // need data from the leader's files. If the fault made those files unreadable, the leader
         // would be right to step down.
         self.wait_with_writes(majority, fault.is_some() || !self.resists_outsiders());
-        if self.sim.leader().is_none() && self.is_outpaced(majority) {
-            self.wait_with_writes(majority, true);
-        }
         self.check_calls(majority, fault)
-    }
-
-    /// Whether nodes in the `majority` have backed off, while a node outside it has no backoff and
-    /// needs more than an election timeout to store its own vote. That node never wins, but always
-    /// campaigns first. This is a documented limit of clusters whose nodes differ in
-    /// `Config::ordered_succession`.
-    fn is_outpaced(&self, majority: &Majority) -> bool {
-        let mut healed = majority.iter().filter_map(|&id| self.sim.raft(id));
-        let mut outsiders = self.sim.ids().filter(|id| !majority.contains(id));
-        healed.any(Raft::has_lengthened_timeouts)
-            && outsiders.any(|id| {
-                let machine = &self.sim.machines[&id];
-                let write_time = self.sim.disk(id).faults().latency.start;
-                self.sim.is_up(id)
-                    && !machine.features.ordered_succession
-                    && write_time >= machine.settings.election_timeout_min
-            })
     }
 
     /// Checks that the present leader stays, and that all calls succeed despite the `fault`.
