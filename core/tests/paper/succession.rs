@@ -132,6 +132,19 @@ fn without_succession_in_order_a_candidate_backs_off_only_if_it_uses_pre_vote() 
 }
 
 #[test]
+fn without_succession_in_order_late_pre_votes_make_a_new_node_back_off() {
+    let mut cluster = Cluster::with(3, |settings| settings.pre_vote = true);
+    cluster.time_out(2);
+    for _ in 0..3 {
+        cluster.deliver(2, 1);
+        cluster.time_out(2);
+        cluster.deliver(1, 2);
+    }
+    assert_eq!(cluster.vote(2), None);
+    assert!(cluster.raft(2).has_lengthened_timeouts());
+}
+
+#[test]
 fn vote_requests_leave_during_the_write_and_the_win_waits_for_it() {
     let mut cluster = ordered(3, 1);
     cluster.stuck = Some(2);

@@ -167,8 +167,8 @@ impl Raft {
         }
     }
 
-    /// Records that this node took part in an election. Called when the node votes, and when its
-    /// pre-vote request is granted too late to count.
+    /// Records that this node took part in the election of `candidate`. Called when the node votes,
+    /// and when its own pre-vote request is granted too late to count.
     ///
     /// If the node campaigns again before a leader commits an entry, the election counts as failed,
     /// and repeated failures lengthen the timeouts. A pre-vote without replies is not recorded,
@@ -178,9 +178,9 @@ impl Raft {
     /// pre-vote. A candidate that never wins must back off, because its campaigns restart the
     /// timers of voters that have backed off. For the same reason, a vote for another candidate
     /// ends this node's backoff, since that candidate may have none.
-    pub(super) fn record_election(&mut self) {
+    pub(super) fn record_election(&mut self, candidate: NodeId) {
         let is_ordered = self.ext.succession.is_ordered;
-        let is_own = self.hard_state().voted_for == Some(self.id());
+        let is_own = candidate == self.id();
         if !is_ordered && !is_own {
             self.set_failures(0);
         }

@@ -21,18 +21,19 @@ const FAST: u32 = 5;
 /// all, nodes with the paper's settings can split their votes forever, whatever their disks do.
 const MAX_TIMEOUTS: [u32; 2] = [170, 300];
 
-/// Why the candidate's elections fail. The numbers are fsync times in milliseconds.
+/// Why the candidate's elections fail. The numbers are fsync or round-trip times in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     SlowCandidate(u32),
     SlowVoters(u32),
+    SlowLinks(u32),
     /// The candidate can send messages, but receives none.
     DeafCandidate,
 }
 
-/// The fsync times lie below, within and above the timeout ranges. The longest exceeds even the
+/// The times lie below, within and above the timeout ranges. The longest exceeds even the
 /// maximum timeout after backoff.
-const FAULTS: [Fault; 10] = [
+const FAULTS: [Fault; 11] = [
     Fault::SlowCandidate(100),
     Fault::SlowCandidate(167),
     Fault::SlowCandidate(297),
@@ -42,6 +43,7 @@ const FAULTS: [Fault; 10] = [
     Fault::SlowVoters(100),
     Fault::SlowVoters(200),
     Fault::SlowVoters(400),
+    Fault::SlowLinks(400),
     Fault::DeafCandidate,
 ];
 
@@ -106,11 +108,13 @@ impl Cell {
     }
 
     /// Whether the cell is within the documented limits. A node with the paper's settings never
-    /// backs off, so its elections fail if the voters are slow. If it is slow or deaf itself, it
+    /// backs off, so its elections fail if votes arrive late. If it is slow or deaf itself, it
     /// keeps voters with ordered succession from campaigning.
     fn must_commit(&self) -> bool {
         match self.fault {
-            Fault::SlowVoters(_) => self.candidate.backs_off() && self.voters.backs_off(),
+            Fault::SlowVoters(_) | Fault::SlowLinks(_) => {
+                self.candidate.backs_off() && self.voters.backs_off()
+            }
             Fault::SlowCandidate(_) | Fault::DeafCandidate => {
                 self.candidate.backs_off() || !self.voters.is_ordered
             }
@@ -149,8 +153,12 @@ impl Cell {
         let (candidate_time, voter_time) = match self.fault {
             Fault::SlowCandidate(time) => (time, FAST),
             Fault::SlowVoters(time) => (FAST, time),
-            Fault::DeafCandidate => (FAST, FAST),
+            Fault::SlowLinks(_) | Fault::DeafCandidate => (FAST, FAST),
         };
+        if let Fault::SlowLinks(round_trip) = self.fault {
+            let delay = round_trip * MILLI / 2;
+            sim.network().weather.delay = delay..delay;
+        }
         set_fsync_time(&sim, CANDIDATE, candidate_time * MILLI);
         sim.start(CANDIDATE);
         sim.run_for(5 * SECOND);
