@@ -126,7 +126,9 @@ fn without_succession_in_order_a_candidate_backs_off_only_if_it_uses_pre_vote() 
         assert_eq!(has_backed_off_after_losing(2), [false; 3]);
         assert_eq!(has_backed_off_after_losing(2), [false; 3]);
         assert_eq!(has_backed_off_after_losing(2), [false, pre_vote, false]);
-        // The backoff ends when node 2 votes for another candidate.
+        assert_eq!(has_backed_off_after_losing(2), [false, pre_vote, false]);
+        // Each vote for another candidate undoes one step of node 2's backoff.
+        assert_eq!(has_backed_off_after_losing(1), [false, pre_vote, false]);
         assert_eq!(has_backed_off_after_losing(3), [false; 3]);
     }
 }

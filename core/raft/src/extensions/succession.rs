@@ -176,13 +176,13 @@ impl Raft {
     ///
     /// Without ordered succession, only the node's own elections count, and only if it uses
     /// pre-vote. A candidate that never wins must back off, because its campaigns restart the
-    /// timers of voters that have backed off. For the same reason, a vote for another candidate
-    /// ends this node's backoff, since that candidate may have none.
+    /// timers of voters that have backed off. For the same reason, each vote for another candidate
+    /// undoes one step of this node's backoff, since that candidate may never back off.
     pub(super) fn record_election(&mut self, candidate: NodeId) {
         let is_ordered = self.ext.succession.is_ordered;
         let is_own = candidate == self.id();
         if !is_ordered && !is_own {
-            self.set_failures(0);
+            self.set_failures(self.ext.succession.failures.saturating_sub(1));
         }
         self.ext.succession.awaits_result = is_ordered || (is_own && self.settings.pre_vote);
         self.ext.succession.slot_began = None;
