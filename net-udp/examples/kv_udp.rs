@@ -83,7 +83,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
 
     // Each call runs exactly once, even if datagrams are lost or the leader stops.
-    let mut client = TypedClient::<Votes>::connect(ClientConfig::new(CLUSTER, addresses))?;
+    let client = TypedClient::<Votes>::connect(ClientConfig::new(CLUSTER, addresses))?;
     let vote = Vote("Ada".into());
     for _ in 0..3 {
         println!("Ada has {}", client.call(&vote)?);

@@ -25,6 +25,7 @@ pub(crate) const LONGEST: Duration = Duration::from_secs(1);
 pub(crate) const UNMEASURED: Duration = Duration::from_millis(100);
 
 /// How long a client waits for a reply before it suspects a failure.
+#[derive(Clone, Copy)]
 pub(crate) struct ReplyTimer {
     round_trip: RoundTrip,
     pub(crate) timeout: Duration,

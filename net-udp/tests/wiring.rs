@@ -412,7 +412,7 @@ fn a_founder_is_refused_as_a_learner_until_it_joins_without_a_warning() {
         Err(ChangeError::Refused(ChangeRefused::Address { why })) => why.contains(cause),
         other => other.map(|()| panic!("it was promoted")).is_ok(),
     });
-    let mut client = Client::connect(ClientConfig::new(1, [(NodeId(1), leader_at)])).unwrap();
+    let client = Client::connect(ClientConfig::new(1, [(NodeId(1), leader_at)])).unwrap();
     until(|| match client.change_members(Change::Promote(id)) {
         Err(ClientError::Refused(why)) => !why.can_be_forced() && why.to_string().contains(cause),
         _ => false,

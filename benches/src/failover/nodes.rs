@@ -110,7 +110,7 @@ impl Nodes {
     /// Retries a membership change until it succeeds or the wait limit expires. Retries are needed
     /// because the leader refuses the change while a node is still catching up.
     fn change(&self, change: &Change) -> Result<(), String> {
-        let mut client = Client::connect(self.client_config()).map_err(|why| why.to_string())?;
+        let client = Client::connect(self.client_config()).map_err(|why| why.to_string())?;
         let begin = now();
         while let Err(why) = client.change_members(change.clone()) {
             if now().since(begin) > self.scenario.wait_limit() {
@@ -124,7 +124,7 @@ impl Nodes {
 
 impl Cluster for Nodes {
     fn client(&self, bytes: usize) -> Result<Write, String> {
-        let mut client = KvClient::connect(self.client_config()).map_err(|why| why.to_string())?;
+        let client = KvClient::connect(self.client_config()).map_err(|why| why.to_string())?;
         let value = Bytes::from(vec![0; bytes]);
         Ok(Box::new(move || client.put("key", value.clone()).is_ok()))
     }

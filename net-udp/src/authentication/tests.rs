@@ -4,7 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use super::*;
-use crate::client::socket::ClientSocket;
+use crate::client::lane::socket::ClientSocket;
 use crate::codec::{self, SAFE_DATAGRAM, STATUS_DATAGRAM, decode_request};
 use crate::socket::Datagrams;
 

@@ -14,7 +14,7 @@ use crate::peers::NodeAddress;
 const INTERVAL: Duration = Keys::INTERVAL;
 
 /// The minimum pause between two lookups of the same host name.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// What a periodic lookup refreshes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +29,7 @@ pub(crate) struct Schedule {
     /// When the next lookup starts. `Time::NEVER` while a lookup is running.
     pub(crate) due: Time,
     /// The earliest time to which `hurry` can move the next lookup.
-    not_before: Time,
+    pub(crate) not_before: Time,
     last_error: LastError,
 }
 
@@ -55,11 +55,6 @@ impl Lookups {
         {
             schedule.due = schedule.due.min(schedule.not_before);
         }
-    }
-
-    pub(crate) fn is_running(&self, name: &NodeAddress) -> bool {
-        let schedule = self.0.get(&Subject::Host(name.clone()));
-        schedule.is_some_and(|schedule| schedule.due == Time::NEVER)
     }
 
     /// When the next lookup begins.

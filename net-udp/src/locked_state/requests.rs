@@ -19,6 +19,8 @@ pub(crate) type RequestId = (u64, u64);
 pub(crate) struct Requests {
     /// The requests that have not been answered yet.
     pub(crate) pending: BTreeSet<RequestId>,
+    /// The number of calls in the pending batches, not counting the first call of each.
+    further_calls: usize,
     /// Recent requests for membership changes and leadership transfers, with when each was first
     /// seen.
     changes: VecDeque<(RequestId, Time)>,
@@ -28,6 +30,26 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
+    /// The number of calls in all pending requests.
+    pub(crate) fn pending_calls(&self) -> usize {
+        self.pending.len() + self.further_calls
+    }
+
+    /// Adds a request with this many calls. Returns false if it is already pending.
+    pub(crate) fn begin(&mut self, id: RequestId, calls: usize) -> bool {
+        let is_new = self.pending.insert(id);
+        if is_new {
+            self.further_calls += calls - 1;
+        }
+        is_new
+    }
+
+    pub(crate) fn finish(&mut self, id: RequestId, calls: usize) {
+        if self.pending.remove(&id) {
+            self.further_calls -= calls - 1;
+        }
+    }
+
     /// Remembers the outcome of a membership change or leadership transfer, unless its client will
     /// retry the request.
     pub(crate) fn record_outcome(&mut self, id: RequestId, outcome: &Outcome) {

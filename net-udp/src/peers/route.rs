@@ -8,7 +8,7 @@ use super::address::NodeAddress;
 
 /// The candidate IP addresses of one node. We send to the address that the node last answered from,
 /// and try each candidate in turn while the node is silent.
-#[derive(Default)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Route {
     all: Vec<SocketAddr>,
     /// The address in use. `None` means the first candidate.
@@ -75,7 +75,7 @@ impl Route {
 }
 
 /// The latest IP addresses of host names.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Hosts(BTreeMap<NodeAddress, Vec<SocketAddr>>);
 
 impl Hosts {

@@ -37,7 +37,7 @@ fn keys() -> Option<Keys> {
 fn request(peer: &UdpSocket, keys: Option<Keys>) -> Vec<u8> {
     let mut config = ClientConfig::new(1, [(NodeId(2), peer.local_addr().unwrap())]);
     (config.keys, config.timeout) = (keys, Duration::from_millis(500));
-    let _ = Client::connect(config).and_then(|mut client| client.read("x"));
+    let _ = Client::connect(config).and_then(|client| client.read("x"));
     receive(peer)
 }
 

@@ -29,7 +29,7 @@ fn report(cluster: &Cluster, id: u64) -> Report {
 #[test]
 fn nodes_and_clients_with_the_same_key_work_as_without() {
     let mut cluster = Cluster::start_with_keys(3, &keys(KEY));
-    let mut client = cluster.client();
+    let client = cluster.client();
     let long = Bytes::from(vec![7; 1 << 20]);
     client.put("long", long.clone()).unwrap();
     cluster.stop(cluster.leader());
@@ -49,7 +49,7 @@ fn a_process_without_the_key_gets_no_answer_and_changes_nothing() {
         let mut config = cluster.config();
         config.keys = other;
         config.timeout = Duration::from_millis(300);
-        let mut client = KvClient::connect(config).unwrap();
+        let client = KvClient::connect(config).unwrap();
         let error = client.put("a", "2").unwrap_err();
         assert!(matches!(error, ClientError::TimedOut { .. }), "{error}");
         assert!(error.to_string().contains("the keys"), "{error}");
@@ -98,7 +98,7 @@ fn altered_and_replayed_requests_are_counted_and_change_nothing() {
     });
     let mut config = cluster.config();
     config.servers = [(NodeId(1), network.address)].into();
-    let mut client = KvClient::connect(config).unwrap();
+    let client = KvClient::connect(config).unwrap();
     for _ in 0..10 {
         client.append("log", "x").unwrap();
         // A snapshot has no session that would detect a repetition.

@@ -103,7 +103,7 @@ fn a_duplicated_change_counts_as_made() {
     // A node that never answers.
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let (id, address) = (NodeId(4), silent.local_addr().unwrap().to_string());
-    let mut client = client(&network);
+    let client = client(&network);
     client
         .change_members(Change::AddLearner { id, address })
         .unwrap();
@@ -132,7 +132,7 @@ fn a_late_copy_neither_undoes_a_later_change_nor_makes_a_refused_one() {
     });
     let silent = [(); 3].map(|()| UdpSocket::bind(loopback()).unwrap());
     let [first, mistyped, corrected] = [0, 1, 2].map(|at| silent[at].local_addr().unwrap());
-    let (mut client, id, address) = (client(&network), NodeId(4), first.to_string());
+    let (client, id, address) = (client(&network), NodeId(4), first.to_string());
     client.move_member(4, mistyped.to_string()).unwrap_err();
     (client.change_members(Change::AddLearner { id, address })).unwrap();
     client.move_member(4, mistyped.to_string()).unwrap();

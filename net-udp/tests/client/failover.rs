@@ -53,7 +53,7 @@ fn a_client_notices_a_closed_port() {
         config.timeout = Duration::from_millis(90);
         // On a busy machine, the call may end even earlier.
         let attempt = |_| {
-            let mut client = KvClient::connect(config.clone()).unwrap();
+            let client = KvClient::connect(config.clone()).unwrap();
             client.get("a").unwrap_err();
             let mut requests = arrivals.try_iter().flatten();
             requests.any(|request| matches!(request.ask, AnyAsk::Read(_)))
@@ -76,7 +76,7 @@ fn the_next_read_avoids_a_node_that_kept_the_last_one() {
     let addresses = nodes.iter().map(|node| node.address);
     let mut config = ClientConfig::new(CLUSTER, (1..).map(NodeId).zip(addresses));
     config.timeout = Duration::from_millis(90);
-    let mut client = biglock_udp::Client::connect(config).unwrap();
+    let client = biglock_udp::Client::connect(config).unwrap();
     // On a busy machine, a call to node 2 may time out, too.
     assert!((0..30).any(|_| client.read("a").is_ok()));
 }

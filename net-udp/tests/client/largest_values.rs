@@ -7,13 +7,12 @@ use std::time::Duration;
 use biglock::{Change, Config, NodeId};
 use biglock_udp::codec::MAX_DATAGRAM;
 use biglock_udp::{
-    ClientConfig, ClientPool, KvClient, UdpConfig, UdpTransport, find_node, query_details,
-    query_status,
+    ClientConfig, KvClient, UdpConfig, UdpTransport, find_node, query_details, query_status,
 };
 
 use crate::cluster::{CLUSTER, Cluster, Server, joining};
 use crate::common::{TIMEOUT, loopback};
-use crate::pool::block_on;
+use crate::executor::block_on;
 
 const FOREVER: Duration = Duration::MAX;
 
@@ -48,24 +47,21 @@ fn run(raised: &[Raise]) {
     let _first = Server::start(config, first);
     let second = Server::start(joining(id.0), second.with_peers(client.servers.clone()));
 
-    let pool = ClientPool::start([KvClient::connect(client)]).unwrap();
-    let calls = pool.run(move |kv| {
-        kv.put("key", vec![7; 50_000]).unwrap();
-        assert_eq!(kv.get("key").unwrap().unwrap().len(), 50_000);
-        assert_eq!(kv.keys("", None, usize::MAX).unwrap().keys, ["key"]);
-        let client = kv.client();
-        client
-            .backup(FOREVER)
-            .unwrap()
-            .read_to_end(&mut Vec::new())
-            .unwrap();
-        let last = client.snapshot(1).unwrap();
-        client
-            .change_members(Change::AddLearner { id, address })
-            .unwrap();
-        last
-    });
-    let last = block_on(calls);
+    let kv = KvClient::connect(client).unwrap();
+    kv.put("key", vec![7; 50_000]).unwrap();
+    let puts = Vec::from_iter((0..100).map(|_| kv.put_async("key", vec![7; 1000])));
+    puts.into_iter().for_each(|put| block_on(put).unwrap());
+    let patient = kv.with_timeout(FOREVER);
+    block_on(patient.put_async("key", vec![7; 50_000])).unwrap();
+    assert_eq!(kv.get("key").unwrap().unwrap().len(), 50_000);
+    assert_eq!(kv.keys("", None, usize::MAX).unwrap().keys, ["key"]);
+    let client = kv.client();
+    let mut backup = client.backup(FOREVER).unwrap();
+    backup.read_to_end(&mut Vec::new()).unwrap();
+    drop(backup);
+    let last = client.snapshot(1).unwrap();
+    (client.change_members(Change::AddLearner { id, address })).unwrap();
+    patient.close().unwrap();
     second.node.wait_for_applied(last.index, TIMEOUT).unwrap();
 }
 

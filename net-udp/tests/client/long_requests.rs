@@ -67,7 +67,7 @@ fn commands_and_replies_of_16_mib_survive_loss_without_an_election() {
 fn long_values_keep_the_term(seconds: u64) -> bool {
     let mut network = LossyNetwork::new(5, 2, 2, SAFE_DATAGRAM);
     let nodes = start(&mut network, SAFE_DATAGRAM, seconds);
-    let mut client = client(&mut network, &nodes);
+    let client = client(&mut network, &nodes);
     client.put("a", "1").unwrap();
     let term = || nodes.values().map(|server| server.node.status().term).max();
     let first = term();
@@ -92,7 +92,7 @@ fn long_values_keep_the_term(seconds: u64) -> bool {
 fn long_datagrams_survive_a_smaller_path_mtu() {
     let mut network = LossyNetwork::new(0, 0, 0, 9000);
     let nodes = start(&mut network, 8900, 1);
-    let mut client = client(&mut network, &nodes);
+    let client = client(&mut network, &nodes);
     for (number, longest) in (1..).zip([9000, 1400, MAX_DATAGRAM, SAFE_DATAGRAM]) {
         network.longest.store(longest, Ordering::Relaxed);
         for length in [1300, 5000, 300_000] {

@@ -42,7 +42,7 @@ fn lost_replies_and_duplicated_requests_change_nothing() {
             datagram.forward();
         }
     });
-    let mut client = client_of(&network);
+    let client = client_of(&network);
     for number in 0..8 {
         client.append("log", format!("{number} ")).unwrap();
     }
@@ -74,7 +74,7 @@ fn a_command_that_a_dead_leader_ran_does_not_run_again() {
         .iter()
         .map(|(&id, relay)| (id, relay.address))
         .collect();
-    let mut client = KvClient::connect(config).unwrap();
+    let client = KvClient::connect(config).unwrap();
     client.append("log", "0 ").unwrap();
 
     drop_replies.store(true, Ordering::SeqCst);
@@ -85,7 +85,7 @@ fn a_command_that_a_dead_leader_ran_does_not_run_again() {
         })
         .unwrap();
     // Another client reads directly from the cluster.
-    let mut other = cluster.client();
+    let other = cluster.client();
     while other.get("log").unwrap() != Some(bytes("0 1 ")) {
         assert!(!append.is_finished(), "the reply was lost");
     }
@@ -94,7 +94,7 @@ fn a_command_that_a_dead_leader_ran_does_not_run_again() {
     // A new leader exists before its replies can reach the first client.
     other.append("log", "2 ").unwrap();
     drop_replies.store(false, Ordering::SeqCst);
-    let mut client = append.join().unwrap();
+    let client = append.join().unwrap();
     client.append("log", "3 ").unwrap();
     assert_eq!(client.get("log").unwrap(), Some(bytes("0 1 2 3 ")));
 }
@@ -151,7 +151,7 @@ fn an_expired_session_is_reported_once_and_then_replaced() {
             _ => SessionReply::Done(done()),
         })]
     });
-    let mut client = client_of(&server);
+    let client = client_of(&server);
     let error = client.put("a", "1").unwrap_err();
     assert!(matches!(error, ClientError::SessionExpired), "{error}");
     client.put("a", "1").unwrap();
@@ -204,7 +204,7 @@ fn a_session_that_may_expire_during_a_call_is_replaced_first() {
         let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), server.address)]);
         config.timeout = TIMEOUT;
         config.patience = patience;
-        let mut client = Client::connect(config).unwrap();
+        let client = Client::connect(config).unwrap();
         for _ in 0..2 {
             client.call("once").unwrap();
         }
@@ -226,7 +226,7 @@ fn one_session_after_the_other_runs_each_command_once() {
     let cluster = Cluster::start(3);
     let mut config = cluster.config();
     config.patience = config.timeout + Duration::from_nanos(1);
-    let mut client = KvClient::connect(config).unwrap();
+    let client = KvClient::connect(config).unwrap();
     for number in 0..8 {
         client.append("log", format!("{number} ")).unwrap();
     }
@@ -243,7 +243,7 @@ fn a_command_that_is_too_long_for_one_node_may_have_run_at_another() {
         let servers = (1..=nodes).map(|id| (NodeId(id), fake.address));
         let mut config = ClientConfig::new(CLUSTER, servers);
         config.timeout = TIMEOUT;
-        let mut client = KvClient::connect(config).unwrap();
+        let client = KvClient::connect(config).unwrap();
         client.put("a", "1").unwrap_err()
     };
     let one = server(move |_| vec![limit()]);
@@ -282,7 +282,7 @@ fn a_late_answer_is_the_reason_of_a_timeout() {
 #[test]
 fn a_cluster_that_lost_its_data_is_a_new_one() {
     let mut cluster = Cluster::start(1);
-    let mut client = cluster.client();
+    let client = cluster.client();
     client.put("a", "1").unwrap();
     cluster.stop(1);
     // `stop` has dropped the last handle, so the address is free.

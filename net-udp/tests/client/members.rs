@@ -16,7 +16,7 @@ use crate::common::loopback;
 #[test]
 fn a_node_is_added_and_another_removed() {
     let mut cluster = Cluster::start_with(3, SAFE_DATAGRAM, long_timeouts);
-    let mut kv = cluster.client();
+    let kv = cluster.client();
     kv.put("a", "1").unwrap();
 
     let transport = bind(4, loopback()).with_peers(cluster.addresses.clone());
@@ -78,7 +78,7 @@ fn a_new_node_receives_a_snapshot_in_several_messages() {
         long_timeouts(config);
         config.trailing_entries = 0;
     });
-    let mut kv = cluster.client();
+    let kv = cluster.client();
     for number in 0..100 {
         kv.put(format!("key {number}"), vec![b'x'; 9000]).unwrap();
     }
@@ -99,7 +99,7 @@ fn a_new_node_receives_a_snapshot_in_several_messages() {
     // The node can only serve this read once it has caught up.
     let mut config = cluster.config();
     config.servers = BTreeMap::from([(id, address)]);
-    let mut at_four = KvClient::connect(config).unwrap();
+    let at_four = KvClient::connect(config).unwrap();
     assert_eq!(at_four.get("after").unwrap(), Some(bytes("it")));
     assert_eq!(
         at_four.get("key 99").unwrap(),
@@ -117,7 +117,7 @@ fn a_new_node_receives_a_snapshot_in_several_messages() {
 #[test]
 fn every_node_takes_its_own_snapshot() {
     let cluster = Cluster::start(3);
-    let mut kv = cluster.client();
+    let kv = cluster.client();
     for number in 0..10 {
         kv.put("a", format!("{number}")).unwrap();
     }

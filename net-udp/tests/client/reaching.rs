@@ -48,14 +48,14 @@ fn a_client_believes_the_node_that_answers() {
 #[test]
 fn a_client_outlives_the_replacement_of_all_members() {
     let mut cluster = Cluster::start(3);
-    let mut client = cluster.client();
+    let client = cluster.client();
     client.append("a", "x").unwrap();
     for old in 1..=3 {
         let transport = bind(old + 3, loopback()).with_peers(cluster.addresses.clone());
         let (id, at) = (NodeId(old + 3), transport.local_addr());
         let server = Server::start(joining(id.0), transport);
         cluster.nodes.insert(id.0, server);
-        let (mut operator, address) = (cluster.client(), at.to_string());
+        let (operator, address) = (cluster.client(), at.to_string());
         for change in [
             Change::AddLearner { id, address },
             Change::Promote(id),
@@ -81,7 +81,7 @@ fn a_client_outlives_the_replacement_of_all_members() {
 fn a_client_learns_the_members_without_a_failure() {
     let mut cluster = Cluster::start(3);
     // A read needs no redirection. A later one receives the list.
-    let mut client = cluster.client_of([1]);
+    let client = cluster.client_of([1]);
     for _ in 0..100 {
         client.get("a").unwrap();
     }
@@ -106,7 +106,7 @@ fn after_a_pause_a_client_asks_for_the_members_before_its_request() {
     });
     let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), node.address)]);
     config.timeout = TIMEOUT;
-    let mut client = Client::connect(config).unwrap();
+    let client = Client::connect(config).unwrap();
     client.read("first").unwrap();
     #[allow(
         clippy::disallowed_methods,
@@ -125,7 +125,7 @@ fn short_calls_leave_a_silent_address() {
     let mut config = ClientConfig::new(CLUSTER, [(id, silent.local_addr().unwrap())]);
     config.hosts.insert(id, cluster.addresses[&id].into());
     config.timeout = Duration::from_millis(50);
-    let mut client = KvClient::connect(config).unwrap();
+    let client = KvClient::connect(config).unwrap();
     assert!((0..400).any(|_| client.get("a").is_ok()));
 }
 
@@ -135,7 +135,7 @@ fn a_change_by_a_host_name_can_be_repeated() {
     let transport = bind(2, loopback()).with_peers(cluster.addresses.clone());
     let (id, name) = (NodeId(2), named(transport.local_addr().port()));
     let _two = Server::start(joining(2), transport);
-    let mut kv = cluster.client();
+    let kv = cluster.client();
     let address = name.to_string().to_uppercase();
     let add = Change::AddLearner { id, address };
     for change in [add.clone(), Change::Promote(id), add] {

@@ -48,7 +48,7 @@ fn a_node_that_listens_everywhere_is_reached_at_each_address() {
                 let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), at)]);
                 config.timeout = TIMEOUT;
                 config.keys = keys.clone();
-                let mut client = KvClient::connect(config).unwrap();
+                let client = KvClient::connect(config).unwrap();
                 let long = Bytes::from(vec![7; 1 << 20]);
                 client.put("a", long.clone()).unwrap();
                 assert!(client.get("a").unwrap() == Some(long));
@@ -81,7 +81,7 @@ fn ipv4_and_ipv6_nodes_form_a_cluster_if_a_majority_reaches_both() {
     let _servers = bound.map(start);
     let mut config = ClientConfig::new(CLUSTER, servers);
     config.timeout = TIMEOUT;
-    let mut client = KvClient::connect(config).unwrap();
+    let client = KvClient::connect(config).unwrap();
     for value in ["1", "2"] {
         client.put("a", value).unwrap();
         assert_eq!(client.get("a").unwrap().as_deref(), Some(value.as_bytes()));

@@ -10,7 +10,6 @@ mod network;
 mod node;
 mod one_node;
 mod outages;
-mod pool;
 mod sender;
 mod stale_replies;
 mod timeouts;
@@ -59,7 +58,7 @@ impl Call {
     };
 
     /// A long command or question has `long` bytes.
-    fn make(self, client: &mut Client, long: usize) -> Result<(), ClientError> {
+    fn make(self, client: &Client, long: usize) -> Result<(), ClientError> {
         let input = vec![7; if self.is_long() { long } else { 1 }];
         match self {
             Call::Command | Call::LongCommand => client.call(input).map(drop),

@@ -2,8 +2,8 @@
 
 use biglock_doubles::fixed_bytes::{Checks, samples};
 use biglock_udp::codec::{
-    AnyAsk, ClientReply, ClientRequest, Counters, Details, MemberInfo, Outcome, Refused, Report,
-    RequestBody,
+    AnyAsk, CallOutcome, ClientReply, ClientRequest, Counters, Details, MemberInfo,
+    NumberedCommand, Outcome, Refused, Report, RequestBody,
 };
 
 const SAMPLES: &str = include_str!("fixed_bytes/samples.txt");
@@ -12,11 +12,13 @@ const SAMPLES: &str = include_str!("fixed_bytes/samples.txt");
 fn every_public_type_keeps_its_bytes() {
     let mut checks = Checks::of(samples(SAMPLES));
     checks.check::<AnyAsk>();
+    checks.check::<CallOutcome>();
     checks.check::<ClientReply>();
     checks.check::<ClientRequest>();
     checks.check::<Counters>();
     checks.check::<Details>();
     checks.check::<MemberInfo>();
+    checks.check::<NumberedCommand>();
     checks.check::<Outcome>();
     checks.check::<Refused>();
     checks.check::<Report>();

@@ -77,7 +77,7 @@ fn snapshots_arrive() {
 #[test]
 fn commands_arrive() {
     check_table(&LOADS, |link, offload, (count, length)| {
-        let (service, mut client) = Service::with_client(link, offload);
+        let (service, client) = Service::with_client(link, offload);
         let begin = service.site().network.now();
         for _ in 0..count {
             client.call(vec![7; length]).unwrap();
@@ -89,7 +89,7 @@ fn commands_arrive() {
 #[test]
 fn answers_arrive() {
     check_table(&LOADS, |link, offload, (count, length)| {
-        let (service, mut client) = Service::with_client(link, offload);
+        let (service, client) = Service::with_client(link, offload);
         let begin = service.site().network.now();
         for _ in 0..count {
             assert_eq!(client.read(length.to_string()).unwrap().len(), length);

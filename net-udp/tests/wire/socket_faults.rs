@@ -91,7 +91,7 @@ fn entries_and_snapshots_arrive() {
 #[test]
 fn commands_and_answers_arrive() {
     check_seeds(|link, random| {
-        let (service, mut client) = Service::with_client(link, true);
+        let (service, client) = Service::with_client(link, true);
         add_faults(&service.site().host.socket, random);
         add_faults(&service.site().client, random);
         for length in lengths(random) {

@@ -1,4 +1,4 @@
-//! Runs a new client's [poll of its servers](crate::client::cluster_poll) during its first call.
+//! Runs a new client's [poll of its servers](crate::client::call::cluster_poll) during its first call.
 //!
 //! So that a healthy cluster answers no later, a harmless request leaves together with the poll,
 //! and only its reply waits for the result. Any other request is sent after the result.
@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 use biglock::Time;
 
 use super::{Call, End};
-use crate::client::cluster_poll::ClusterPoll;
-use crate::client::search::{Step, is_final};
-use crate::client::state::{ClientState, Request, answers_poll};
+use crate::client::call::cluster_poll::ClusterPoll;
+use crate::client::call::search::{Step, is_final};
+use crate::client::call::state::{ClientState, Request, answers_poll};
 use crate::codec::ClientReply;
 use crate::codec::cluster_tag::ClusterTag;
 use crate::fragment::Source;

@@ -18,7 +18,7 @@ fn an_unfinished_answer_leaves_room_for_another() {
     let config = ClientConfig::new(1, [1, 2].map(|id| (NodeId(id), address(id))));
     let servers = Servers::new(&config, address(0), |_| false);
     let client = &mut ClientState::new(config, servers, 1 << 20, fastrand::Rng::with_seed(1));
-    let request = client.next_request(AnyAsk::Read("a".into())).unwrap();
+    let request = client.next_request(AnyAsk::Read("a".into()));
     let content = reply_content(&ClientReply {
         client: client.id,
         xid: client.xid(),
@@ -67,7 +67,7 @@ fn a_long_command_corrects_the_timer_after_a_slow_opening() {
         seen: 0,
         command: vec![7; 5000].into(),
     };
-    let request = client.next_request(AnyAsk::Session(command)).unwrap();
+    let request = client.next_request(AnyAsk::Session(command));
     let call = Call::new(Time::ZERO, client, request, Target::Leader, Time::NEVER);
     let done = Outcome::Session(SessionReply::Done("".into()));
     call.finish(Time::ZERO, End::Answered(done)).unwrap();

@@ -5,7 +5,8 @@
 //!
 //! A request that fits into one datagram is dropped if it is too old or the queue is full, and its
 //! client retries. A fragmented request is never dropped for these reasons, because its client
-//! would have to upload all of it again.
+//! would have to upload all of it again. A batch is treated like a small request, because it stands
+//! for small requests.
 //!
 //! If a fragmented request would take the backlog above 8 MiB, the node serves it immediately
 //! instead. Beyond that limit, large requests can therefore overtake small ones.
@@ -42,6 +43,7 @@ pub(crate) struct Arrival {
     pub(crate) long_reply: bool,
     /// The length of the datagram, or of the reassembled message.
     pub(crate) length: usize,
+    /// Whether the request came in fragments, and is not a batch.
     pub(crate) is_fragmented: bool,
 }
 
@@ -52,11 +54,13 @@ pub(crate) struct Backlog {
     places: BTreeMap<RequestId, u64>,
     next_place: u64,
     bytes: usize,
+    calls: usize,
 }
 
 impl Arrival {
     /// Whether the request has a cluster tag, which shows that our own [`Client`](crate::Client)
-    /// sent it. That client makes one call at a time, whereas third-party clients may make several.
+    /// sent it. That client makes one request at a time under each client ID, whereas third-party
+    /// clients may make several.
     fn is_tagged(&self) -> bool {
         ClusterTag::read(self.request.client, self.request.xid).is_some()
     }
@@ -78,8 +82,9 @@ impl Backlog {
         self.queue.is_empty()
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.queue.len()
+    /// The number of calls in all queued requests.
+    pub(crate) fn calls(&self) -> usize {
+        self.calls
     }
 
     /// Whether `arrival` is a leader query that asks about a fragmented request in this queue.
@@ -95,10 +100,10 @@ impl Backlog {
     #[must_use]
     pub(crate) fn push(&mut self, now: Time, arrival: Arrival) -> Option<Arrival> {
         let id @ (client, xid) = arrival.id();
-        // A request with a cluster tag comes from this crate's `Client`, which makes one call at a
-        // time. That client is no longer waiting for its previous request, so drop that request and
-        // any leader query about it. Calls are numbered from 1; number 0 is for background
-        // requests, which must stay.
+        // A request with a cluster tag comes from this crate's `Client`. Under this client ID, it
+        // is no longer waiting for its previous request, so drop that request and any leader query
+        // about it. Requests are numbered from 1; number 0 is for background requests, which must
+        // stay.
         if arrival.is_tagged() && xid as u32 > 1 {
             self.remove((client, xid - 1));
             self.remove((client, leader_query::xid(xid - 1)));
@@ -110,6 +115,7 @@ impl Backlog {
         }
         if bytes <= MAX_BYTES {
             self.bytes = bytes;
+            self.calls += arrival.request.ask.calls();
             self.next_place += 1;
             self.places.insert(id, place);
             self.queue.insert(place, (since, arrival));
@@ -122,7 +128,7 @@ impl Backlog {
         loop {
             let (_, (since, arrival)) = self.queue.pop_first()?;
             self.places.remove(&arrival.id());
-            self.bytes -= arrival.length + OVERHEAD;
+            self.release(&arrival);
             if arrival.is_fragmented || now.since(since) <= MAX_AGE {
                 return Some(arrival);
             }
@@ -133,8 +139,13 @@ impl Backlog {
     fn remove(&mut self, id: RequestId) -> Option<(u64, Time)> {
         let place = self.places.remove(&id)?;
         let (since, arrival) = self.queue.remove(&place)?;
-        self.bytes -= arrival.length + OVERHEAD;
+        self.release(&arrival);
         Some((place, since))
+    }
+
+    fn release(&mut self, arrival: &Arrival) {
+        self.bytes -= arrival.length + OVERHEAD;
+        self.calls -= arrival.request.ask.calls();
     }
 }
 

@@ -82,6 +82,7 @@ impl Receiver {
             }
             Content::Request(request) if from.0 == NO_NODE => {
                 let arrival = Arrival {
+                    is_fragmented: request.ask.batch_len().is_none(),
                     request,
                     from: Origin {
                         sender: from.1,
@@ -89,7 +90,6 @@ impl Receiver {
                     },
                     long_reply: true,
                     length,
-                    is_fragmented: true,
                 };
                 self.serve_or_queue(outside, arrival);
             }

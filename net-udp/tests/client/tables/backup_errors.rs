@@ -26,7 +26,7 @@ const CAUSE: &str = "the directory is not writable";
 /// then the leader, node 1.
 fn take_backup(reactions: [Reaction; 3], max_wait_ms: u64) -> Result<(), ClientError> {
     let config = listing(&[1, 2, 3], ms(10_000));
-    let (network, mut client) = Network::with_client(Node::cluster(&[1, 2, 3], 5, 1), config);
+    let (network, client) = Network::with_client(Node::cluster(&[1, 2, 3], 5, 1), config);
     for (turn, (host, reaction)) in (0..).zip([2, 3, 1].into_iter().zip(reactions)) {
         let begin = move |nodes: &mut Nodes| {
             let node = nodes.get_mut(&host).unwrap();

@@ -149,13 +149,13 @@ fn check(cells: Vec<Cell>) {
 
 impl Cell {
     fn judge(&self) -> Result<(), String> {
-        let (network, mut client) = self.connect();
+        let (network, client) = self.connect();
         client.call("first").unwrap();
         client.members().unwrap();
         let session = network.site().nodes[&2].sessions[0];
         network.site().pause(ms(10));
         self.set_up(&mut network.site());
-        let result = self.repeat(self.call, &network, &mut client);
+        let result = self.repeat(self.call, &network, &client);
         if self.first_foreign_request(&network.site().nodes).is_some() {
             return Err("it leaves its cluster".into());
         }
@@ -169,7 +169,7 @@ impl Cell {
             }
             result => result.map_err(|why| format!("{why:?}"))?,
         }
-        self.check_kept_session(&network, &mut client, session)
+        self.check_kept_session(&network, &client, session)
     }
 
     fn connect(&self) -> (Network, Client) {
@@ -236,12 +236,7 @@ impl Cell {
     }
 
     /// Repeats the call while it times out, for longer than any condition that ends.
-    fn repeat(
-        &self,
-        call: Call,
-        network: &Network,
-        client: &mut Client,
-    ) -> Result<(), ClientError> {
+    fn repeat(&self, call: Call, network: &Network, client: &Client) -> Result<(), ClientError> {
         let limit = ms(2000);
         let mut result = call.make(client, LONG);
         for _ in 1..limit.as_millis() / self.timeout.as_millis() {
@@ -283,7 +278,7 @@ impl Cell {
     fn check_kept_session(
         &self,
         network: &Network,
-        client: &mut Client,
+        client: &Client,
         session: u64,
     ) -> Result<(), String> {
         recover(&mut network.site().nodes, self.own_hosts());

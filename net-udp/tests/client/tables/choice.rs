@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use biglock::Time;
 use biglock_doubles::sweep;
-use biglock_udp::{ClientConfig, ClientError, ClientPool};
+use biglock_udp::{ClientConfig, ClientError};
 
 use super::network::{Network, Nodes, address, listing};
 use super::node::{NO_IDENTITY, Node, State};
@@ -81,7 +81,7 @@ fn a_new_client_uses_the_cluster_of_a_majority_or_the_only_one_that_answers() {
 fn the_choice_delays_no_call_to_a_healthy_cluster() {
     let time_of = |ids: &[u64], is_read: bool| {
         let nodes = Node::cluster(&[1, 2, 3], 5, 1);
-        let (network, mut client) = Network::with_client(nodes, listing(ids, ms(10_000)));
+        let (network, client) = Network::with_client(nodes, listing(ids, ms(10_000)));
         let result = if is_read {
             client.read("")
         } else {
@@ -92,16 +92,6 @@ fn the_choice_delays_no_call_to_a_healthy_cluster() {
     for is_read in [false, true] {
         assert_eq!(time_of(&[1, 2, 3], is_read), time_of(&[1], is_read));
     }
-}
-
-#[test]
-fn a_pool_stays_with_its_cluster_even_in_a_client_that_has_not_run_yet() {
-    let client = |tag| Network::with_client(Node::cluster(&[1], tag, 1), listing(&[1], ms(500))).1;
-    let pool = ClientPool::start([Ok(vec![client(5), client(6)])]).unwrap();
-    let read = |at: usize| crate::pool::block_on(pool.run(move |it| it[at].read("")));
-    read(0).unwrap();
-    let error = read(1).unwrap_err().to_string();
-    assert!(error.contains("does not belong"), "{error}");
 }
 
 impl Cell {
@@ -155,7 +145,7 @@ impl Cell {
             let addresses = hosts.iter().map(|host| address(*host).into());
             config = ClientConfig::from_addresses(config.cluster, addresses);
         }
-        let (network, mut client) = Network::with_client(self.nodes(), config);
+        let (network, client) = Network::with_client(self.nodes(), config);
         let answer = match self.call {
             Call::Read => client.read("").map(Some),
             Call::Command => client.call("").map(Some),

@@ -146,12 +146,12 @@ impl Cell {
     fn judge(&self) -> Result<(), String> {
         let ids = Vec::from_iter(1..=self.nodes);
         let config = listing(if self.lists_all { &ids } else { &[1] }, TIMEOUT);
-        let (network, mut client) = Network::with_client(Node::cluster_with_senders(&ids), config);
-        self.make_earlier_calls(&network, &mut client);
+        let (network, client) = Network::with_client(Node::cluster_with_senders(&ids), config);
+        self.make_earlier_calls(&network, &client);
         self.set_up(&mut network.site());
 
         let begun = network.now();
-        let length = self.call(&mut client).map_err(|why| why.to_string())?;
+        let length = self.call(&client).map_err(|why| why.to_string())?;
         let mut site = network.site();
         let time = site.now().since(begun);
         // What the nodes send to the idle client counts, too.
@@ -163,7 +163,7 @@ impl Cell {
         is_right.then_some(()).ok_or(result)
     }
 
-    fn call(&self, client: &mut Client) -> Result<usize, ClientError> {
+    fn call(&self, client: &Client) -> Result<usize, ClientError> {
         let answer = if self.is_command {
             client.call("a")
         } else {
@@ -187,7 +187,7 @@ impl Cell {
         }
     }
 
-    fn make_earlier_calls(&self, network: &Network, client: &mut Client) {
+    fn make_earlier_calls(&self, network: &Network, client: &Client) {
         if self.leftover == Leftover::NoCall {
             return;
         }

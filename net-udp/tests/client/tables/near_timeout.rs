@@ -60,7 +60,7 @@ fn an_answer_that_needs_much_of_the_timeout_arrives() {
 /// A refusal is no sign of a slow cluster.
 #[test]
 fn refusals_before_long_answers_do_not_delay_a_later_failover() {
-    let (network, mut client) = three_nodes(20);
+    let (network, client) = three_nodes(20);
     let set = |is_busy| {
         move |nodes: &mut Nodes| {
             for node in nodes.values_mut() {
@@ -84,7 +84,7 @@ fn refusals_before_long_answers_do_not_delay_a_later_failover() {
 #[test]
 fn a_client_learns_to_wait_for_late_long_answers() {
     for (earlier_reads, length) in [(0, 5000), (20, 5000), (0, 100_000), (20, 100_000)] {
-        let (network, mut client) = three_nodes(earlier_reads);
+        let (network, client) = three_nodes(earlier_reads);
         for read in 0..12 {
             stall(&network, ms(400), length);
             client.read("a").unwrap();
@@ -121,7 +121,7 @@ fn late_answers_leave_time_for_another_node() {
     }
     cells.retain(|(timeout, late, ..)| late < timeout);
     check_cells(&cells, |&(timeout, late, length, afterwards)| {
-        let (network, mut client) = three_nodes_with_timeout(timeout, 0);
+        let (network, client) = three_nodes_with_timeout(timeout, 0);
         for _ in 0..8 {
             stall(&network, late, length);
             client.read("a").map_err(|why| format!("late: {why}"))?;
@@ -151,7 +151,7 @@ pub fn three_nodes(earlier_reads: u32) -> (Network, Client) {
 
 fn three_nodes_with_timeout(timeout: Duration, earlier_reads: u32) -> (Network, Client) {
     let nodes = Node::cluster_with_senders(&[1, 2, 3]);
-    let (network, mut client) = Network::with_client(nodes, listing(&[1, 2, 3], timeout));
+    let (network, client) = Network::with_client(nodes, listing(&[1, 2, 3], timeout));
     for _ in 0..earlier_reads {
         client.read("a").unwrap();
     }
@@ -160,7 +160,7 @@ fn three_nodes_with_timeout(timeout: Duration, earlier_reads: u32) -> (Network, 
 
 impl Cell {
     fn judge(&self) -> Result<(), String> {
-        let (network, mut client) = three_nodes(self.earlier_reads);
+        let (network, client) = three_nodes(self.earlier_reads);
         let [link, first, others] = self.byte_times;
         let length = TIMEOUT.as_micros() as u64 * self.percent / 100 / link.max(first.min(others));
         let mut site = network.site();

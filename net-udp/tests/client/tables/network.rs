@@ -202,15 +202,8 @@ impl Network {
         };
         site.set_delay(ms(1));
         let (clock, network) = (site.network.clock(), Network(Arc::new(Mutex::new(site))));
-        let system = ClientSystem {
-            socket: Box::new(network.clone()),
-            local: address(100),
-            lookups: Box::new(network.clone()),
-            clock,
-            seed,
-            salt: 0,
-        };
-        (network, Client::over(config, system))
+        let system = ClientSystem::with_one_socket(network.clone(), (address(100), seed), clock);
+        (network, Client::over(config, system).unwrap())
     }
 
     pub fn now(&self) -> Time {

@@ -106,7 +106,7 @@ fn a_snapshot_finds_its_node_among_the_configured_addresses() {
         NoAddress,
     ]);
     check_cells(&cells, |&(listed, situation)| {
-        let (_, mut client) = Network::with_client(situation.nodes(), listed.config());
+        let (_, client) = Network::with_client(situation.nodes(), listed.config());
         if situation == PublishedPortsAfterRead {
             client.read("a").and_then(|_| client.members()).unwrap();
         }
@@ -118,7 +118,7 @@ fn a_snapshot_finds_its_node_among_the_configured_addresses() {
 fn a_backup_comes_from_a_follower_through_its_published_port() {
     let cells = cells(&[Situation::PublishedPorts]);
     check_cells(&cells, |&(listed, situation)| {
-        let (_, mut client) = Network::with_client(situation.nodes(), listed.config());
+        let (_, client) = Network::with_client(situation.nodes(), listed.config());
         let backup = client.backup(ms(0)).map_err(|why| why.to_string())?;
         match backup.node() {
             NodeId(1) => Err("the leader sends it".into()),
@@ -132,8 +132,8 @@ fn all_other_calls_work_through_published_ports() {
     for call in Call::ALL {
         let cells = cells(&[Situation::PublishedPorts]);
         check_cells(&cells, |&(listed, situation)| {
-            let (_, mut client) = Network::with_client(situation.nodes(), listed.config());
-            let result = call.make(&mut client, 3000);
+            let (_, client) = Network::with_client(situation.nodes(), listed.config());
+            let result = call.make(&client, 3000);
             result.map_err(|why| format!("{call:?}: {why}"))
         });
     }
@@ -144,7 +144,7 @@ fn all_other_calls_work_through_published_ports() {
 fn a_silent_address_does_not_hide_why_a_node_cannot_be_found() {
     let mut config = listing(&[], ms(10_000));
     config.addresses = vec![address(PRIVATE + 3).into(), address(1).into()];
-    let (_, mut client) = Network::with_client(Situation::NoAddress.nodes(), config);
+    let (_, client) = Network::with_client(Situation::NoAddress.nodes(), config);
     let error = client.snapshot(9).unwrap_err();
     assert!(matches!(error, ClientError::NotAMember { .. }), "{error}");
     let error = client.snapshot(2).unwrap_err();
@@ -161,7 +161,7 @@ fn a_faster_cluster_at_a_later_address_does_not_take_the_snapshot() {
         let mut config = listing(&[first][..usize::from(has_id)], ms(10_000));
         let without_ids = &[first, STALE][usize::from(has_id)..];
         config.addresses = Vec::from_iter(without_ids.iter().map(|host| address(*host).into()));
-        let (network, mut client) = Network::with_client(nodes, config);
+        let (network, client) = Network::with_client(nodes, config);
         let error = client.snapshot(2).unwrap_err();
         assert!(
             matches!(error, ClientError::SeveralClusters { .. }),
@@ -203,7 +203,7 @@ fn a_dead_node_does_not_bind_the_client_to_a_faster_cluster_at_a_later_address()
                 config.addresses.push(address(host).into());
             }
         }
-        let (network, mut client) = Network::with_client(nodes, config);
+        let (network, client) = Network::with_client(nodes, config);
         client.snapshot(1).unwrap_err();
         let later = client.snapshot(OWN).and_then(|_| client.call("a"));
         if network.site().nodes[&STALE].first_admitted.is_some() {
@@ -231,7 +231,7 @@ fn a_short_timeout_suffices_to_find_a_node_at_the_last_address() {
         let mut config = listing(&hosts, ms(300));
         config.servers.insert(NodeId(2), address(PRIVATE + 2));
         config.addresses.push(address(2).into());
-        let (_, mut client) = Network::with_client(nodes, config);
+        let (_, client) = Network::with_client(nodes, config);
         client.snapshot(2).map(drop).map_err(|why| why.to_string())
     });
 }
@@ -247,7 +247,7 @@ fn a_listed_node_that_is_not_a_member_is_reported_as_such() {
         }
         let mut config = listing(&[], ms(10_000));
         config.addresses = hosts.map(|host| address(host).into()).into();
-        let (_, mut client) = Network::with_client(nodes, config);
+        let (_, client) = Network::with_client(nodes, config);
         let error = client.snapshot(4).unwrap_err();
         let is_right = matches!(error, ClientError::NotAMember { .. });
         assert!(is_right, "{hosts:?}, {listing_ms}: {error}");

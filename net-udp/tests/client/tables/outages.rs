@@ -97,7 +97,7 @@ fn set_state(nodes: &mut Nodes, ids: &[u64], state: State) {
 fn judge(cell: &Cell) -> Result<(), String> {
     let ids = [1, 2, 3];
     let (nodes, config) = (Node::cluster(&ids, 5, 1), listing(&ids, cell.timeout));
-    let (network, mut client) = Network::with_seeded_client(nodes, config, cell.seed);
+    let (network, client) = Network::with_seeded_client(nodes, config, cell.seed);
     let set_work = |work| {
         for node in network.site().nodes.values_mut() {
             node.work = work;
@@ -113,7 +113,7 @@ fn judge(cell: &Cell) -> Result<(), String> {
     };
     for latency in latencies {
         set_work(latency);
-        let result = cell.call.make(&mut client, LARGE);
+        let result = cell.call.make(&client, LARGE);
         result.map_err(|why| format!("before the outage: {why}"))?;
     }
     set_work(Duration::ZERO);
@@ -122,7 +122,7 @@ fn judge(cell: &Cell) -> Result<(), String> {
     set_state(&mut network.site().nodes, unreachable, State::Hidden);
     let reconnect = move |nodes: &mut Nodes| set_state(nodes, unreachable, State::Runs);
     network.site().change_after(outage, reconnect);
-    let result = cell.call.make(&mut client, LARGE);
+    let result = cell.call.make(&client, LARGE);
     result.map_err(|why| why.to_string())
 }
 

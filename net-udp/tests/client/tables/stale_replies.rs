@@ -82,7 +82,7 @@ fn sequences(count: usize, longest: u32) -> impl Iterator<Item = Vec<usize>> {
 
 impl Cell {
     fn judge(&self) -> Result<(), String> {
-        let (network, mut client) = self.client_after(1, SEED);
+        let (network, client) = self.client_after(1, SEED);
         let injected = Bytes::from(vec![9; self.fragments.max(1) * FRAGMENT - 400]);
         let datagrams = self.datagrams(injected.clone());
         let mut site = network.site();
@@ -93,7 +93,7 @@ impl Cell {
             site.arrive_after(self.gap * position, self.node, datagrams[*index].clone());
         }
         drop(site);
-        let answer = self.call(&mut client)?;
+        let answer = self.call(&client)?;
         let is_complete = (0..self.fragments).all(|index| self.order.contains(&index));
         if self.addressee == Addressee::ThisCall && is_complete {
             return (answer == injected)
@@ -105,7 +105,7 @@ impl Cell {
             .ok_or("a call gets another's reply".into())
     }
 
-    fn call(&self, client: &mut Client) -> Result<Bytes, String> {
+    fn call(&self, client: &Client) -> Result<Bytes, String> {
         let answer = if self.is_command {
             client.call("a")
         } else {
@@ -119,9 +119,9 @@ impl Cell {
             Node::cluster_with_senders(&[1, 2]),
             listing(&[1, 2], ms(1000)),
         );
-        let (network, mut client) = Network::with_seeded_client(nodes, config, seed);
+        let (network, client) = Network::with_seeded_client(nodes, config, seed);
         for _ in 0..calls {
-            self.call(&mut client).unwrap();
+            self.call(&client).unwrap();
         }
         (network, client)
     }

@@ -112,7 +112,7 @@ fn a_timeout_says_what_the_client_waited_for() {
 #[test]
 fn a_backup_stays_with_the_node_that_has_prepared_it() {
     let config = listing(&[1], ms(10_000));
-    let (network, mut client) = Network::with_client(Node::cluster(&[1, 2, 3], 5, 2), config);
+    let (network, client) = Network::with_client(Node::cluster(&[1, 2, 3], 5, 2), config);
     for (after, is_busy) in [(ms(2), true), (ms(500), false)] {
         network.site().change_after(after, move |nodes| {
             let node = nodes.get_mut(&1).unwrap();
@@ -137,7 +137,7 @@ impl Cell {
 
     fn judge(&self) -> Result<(), String> {
         let config = listing(self.nodes, self.timeout);
-        let (network, mut client) = Network::with_client(Node::cluster(self.nodes, 5, 2), config);
+        let (network, client) = Network::with_client(Node::cluster(self.nodes, 5, 2), config);
         for _ in 0..if self.is_new { 0 } else { 20 } {
             client.call("a").and_then(|_| client.read("a")).unwrap();
         }
@@ -147,7 +147,7 @@ impl Cell {
         } else {
             1300
         };
-        let error = match self.call.make(&mut client, long) {
+        let error = match self.call.make(&client, long) {
             Err(error) => error,
             Ok(()) => return Err("it succeeds".into()),
         };

@@ -69,7 +69,7 @@ impl Cell {
 
     /// Returns the longest time in the queue of a node.
     fn read(&self) -> Result<Duration, String> {
-        let (network, mut client) = three_nodes(0);
+        let (network, client) = three_nodes(0);
         let mut site = network.site();
         site.set_delay(self.round_trip / 2);
         for node in site.nodes.values_mut() {

@@ -22,7 +22,7 @@ fn clients(cluster: &Cluster, timeout: Duration) -> Vec<KvClient> {
         let addresses = addresses.map(|address| address.parse::<SocketAddr>().expect("an address"));
         let mut config = ClientConfig::new(1, (1..).map(NodeId).zip(addresses));
         (config.timeout, config.patience) = (timeout, Duration::from_secs(3600));
-        let mut client = KvClient::connect(config).expect("a client");
+        let client = KvClient::connect(config).expect("a client");
         let mut written = (0..30).filter(|_| client.put("earlier", "x").is_ok());
         written.nth(1).expect("two writes");
         client

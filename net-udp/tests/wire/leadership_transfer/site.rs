@@ -220,15 +220,9 @@ impl SharedSite {
         let servers = (1..=5).map(NodeId).zip((0..5).map(address));
         let mut config = ClientConfig::new(1, servers);
         config.timeout = timeout;
-        let system = ClientSystem {
-            socket: Box::new(self.clone()),
-            local: address(CLIENT),
-            lookups: Box::new(self.clone()),
-            clock: self.lock().network.clock(),
-            seed: 1,
-            salt: 0,
-        };
-        Client::over(config, system)
+        let clock = self.lock().network.clock();
+        let system = ClientSystem::with_one_socket(self.clone(), (address(CLIENT), 1), clock);
+        Client::over(config, system).unwrap()
     }
 
     pub fn lock(&self) -> MutexGuard<'_, Site> {

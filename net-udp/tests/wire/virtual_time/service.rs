@@ -51,17 +51,10 @@ impl Service {
             node,
             client: Socket::new(offload),
         })));
-        let system = ClientSystem {
-            socket: Box::new(service.clone()),
-            local: address(CLIENT),
-            lookups: Box::new(service.clone()),
-            clock,
-            seed: 1,
-            salt: 0,
-        };
+        let system = ClientSystem::with_one_socket(service.clone(), (address(CLIENT), 1), clock);
         let mut config = ClientConfig::new(1, [(NodeId(1), address(NODE))]);
         config.offload = offload;
-        (service, Client::over(config, system))
+        (service, Client::over(config, system).unwrap())
     }
 
     pub fn site(&self) -> MutexGuard<'_, Site> {

@@ -159,10 +159,10 @@ impl Load {
             for key in 0..KEYS {
                 // Use a new client for each read. A client learns of the other nodes from its first
                 // reply, and might then read from them instead.
-                let mut kv = KvClient::connect(ClientConfig::new(CLUSTER, [server]))?;
+                let kv = KvClient::connect(ClientConfig::new(CLUSTER, [server]))?;
                 let command = Command::get(round.key(key));
                 let client = READERS + u64::from(node);
-                let result = self.shared.run(round, client, &mut kv, &command);
+                let result = self.shared.run(round, client, &kv, &command);
                 result.with_context(|| format!("cannot read from node {node} at the end"))?;
             }
         }
@@ -240,7 +240,7 @@ impl Shared {
         &self,
         round: &Round,
         client: u64,
-        kv: &mut KvClient,
+        kv: &KvClient,
         command: &Command,
     ) -> Result<Reply, ClientError> {
         let now = || self.clock.now();
@@ -271,7 +271,7 @@ impl Shared {
 }
 
 /// Sends the command to the cluster. A read does not go through the log.
-fn execute(kv: &mut KvClient, command: &Command) -> Result<Reply, ClientError> {
+fn execute(kv: &KvClient, command: &Command) -> Result<Reply, ClientError> {
     match command.clone() {
         Command::Get { key } => kv.get(key).map(Reply::Value),
         Command::Put { key, value } => kv.put(key, value).map(|()| Reply::Done),

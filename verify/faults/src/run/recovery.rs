@@ -49,7 +49,7 @@ impl Run {
             }
             self.wait(POLL)?;
         }
-        let mut client = self.client(RECOVERY)?;
+        let client = self.client(RECOVERY)?;
         let written = client.put("recovered", self.faults.to_string());
         written.context("the cluster has a leader, but accepts no write")?;
         let took = self.clock.now().since(begin).as_secs_f64();

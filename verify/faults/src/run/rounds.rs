@@ -366,7 +366,7 @@ impl Run {
     fn damage(&mut self, victim: u8, reader: Option<u8>, seed: u64) -> anyhow::Result<()> {
         reader.map_or(Ok(()), |id| self.cluster.kill(id))?;
         self.wait(UNTIL_FORGOTTEN)?;
-        let mut kv = self.client(Duration::from_secs(2))?;
+        let kv = self.client(Duration::from_secs(2))?;
         let _ = kv.client().snapshot(victim.into());
         // Restart the victim, so that the compacted entries are available only from its snapshot.
         self.cluster.kill(victim)?;
@@ -428,11 +428,11 @@ impl Run {
     /// Runs `request` with a new client on a background thread. The request is allowed to fail.
     fn spawn_request(
         &mut self,
-        request: impl FnOnce(&mut KvClient) + Send + 'static,
+        request: impl FnOnce(&KvClient) + Send + 'static,
     ) -> anyhow::Result<()> {
-        let mut kv = self.client(Duration::from_secs(3))?;
+        let kv = self.client(Duration::from_secs(3))?;
         let thread = thread::Builder::new().name("errand".into());
-        self.requests.push(thread.spawn(move || request(&mut kv))?);
+        self.requests.push(thread.spawn(move || request(&kv))?);
         Ok(())
     }
 

@@ -81,7 +81,7 @@ fn take(args: &Backup) -> anyhow::Result<(NodeId, BackupInfo)> {
     } else {
         check_target(&args.file)?
     }
-    let mut client = args.cluster.connect()?;
+    let client = args.cluster.connect()?;
     note(format_args!("waiting for a snapshot"));
     let timeout = Duration::from_millis(args.snapshot_timeout_ms);
     let remote = client.client().backup(timeout);

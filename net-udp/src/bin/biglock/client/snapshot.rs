@@ -26,7 +26,7 @@ pub struct Snapshot {
 
 /// Runs `biglock snapshot`.
 pub fn snapshot(args: &Snapshot) -> anyhow::Result<ExitCode> {
-    let mut client = args.cluster.connect()?;
+    let client = args.cluster.connect()?;
     let cluster = &args.cluster;
     let number = |Server { id, addr }| match id {
         Some(id) => Ok(id.0),
@@ -77,7 +77,7 @@ fn print_lines(lines: &mut Vec<String>) -> anyhow::Result<()> {
 
 /// Asks node `id` for a snapshot, and retries while the snapshot is empty. A node that has just
 /// started has applied nothing, because it does not yet know which log entries are committed.
-fn take(cluster: &Cluster, client: &mut Client, id: u64) -> anyhow::Result<Position> {
+fn take(cluster: &Cluster, client: &Client, id: u64) -> anyhow::Result<Position> {
     let clock = Clock::monotonic();
     let until = clock.now() + cluster.timeout();
     loop {

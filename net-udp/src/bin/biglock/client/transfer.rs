@@ -29,7 +29,7 @@ pub struct Transfer {
 
 /// Runs `biglock transfer`.
 pub fn transfer(args: &Transfer) -> anyhow::Result<ExitCode> {
-    let mut client = args.cluster.connect()?;
+    let client = args.cluster.connect()?;
     let to = NodeId(args.id);
     let mut done = if args.force {
         client.client().force_transfer_leadership(to.0)

@@ -115,7 +115,7 @@ impl Load {
             all.reads += written.reads;
             all.unanswered += written.unanswered;
         }
-        let mut kv = KvClient::connect(self.config)?;
+        let kv = KvClient::connect(self.config)?;
         let mut appends = 0;
         for writes in &all.writes {
             for key_writes in writes.keys() {
@@ -142,7 +142,7 @@ impl Load {
 
 /// Runs one client until it is stopped.
 fn write(
-    mut kv: KvClient,
+    kv: KvClient,
     number: u64,
     stopped: &Receiver<()>,
     acknowledged: &AtomicU64,

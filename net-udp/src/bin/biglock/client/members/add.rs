@@ -24,7 +24,7 @@ use crate::value_parsers::Peer;
 /// Makes a node a voter, waits until it can serve, and lists the members.
 pub(super) fn add(
     cluster: &Cluster,
-    client: &mut Client,
+    client: &Client,
     node: &Peer,
     force: bool,
 ) -> anyhow::Result<ExitCode> {
@@ -48,12 +48,7 @@ pub(super) fn add(
 
 /// Adds a node as a learner, waits until it has caught up, and promotes it to voter. Skips the
 /// steps that an earlier, interrupted run has already completed.
-fn make_voter(
-    cluster: &Cluster,
-    client: &mut Client,
-    node: &Peer,
-    force: bool,
-) -> anyhow::Result<()> {
+fn make_voter(cluster: &Cluster, client: &Client, node: &Peer, force: bool) -> anyhow::Result<()> {
     let (id, addr) = (node.id, &node.addr);
     let (members, _) = first_list(cluster, client)?;
     let known = members.get(&id);
@@ -155,7 +150,7 @@ fn after_first_step(error: anyhow::Error) -> anyhow::Error {
 /// Makes a learner a voter as soon as it has caught up.
 fn promote(
     cluster: &Cluster,
-    client: &mut Client,
+    client: &Client,
     node: &Peer,
     members: &BTreeMap<NodeId, MemberInfo>,
 ) -> anyhow::Result<()> {

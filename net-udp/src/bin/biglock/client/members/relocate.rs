@@ -14,7 +14,7 @@ use crate::value_parsers::Peer;
 /// Changes a member's address. Prints a reminder if the node is not listening there yet.
 pub(super) fn relocate(
     cluster: &Cluster,
-    client: &mut Client,
+    client: &Client,
     node: &Peer,
     force: bool,
 ) -> anyhow::Result<()> {
@@ -51,7 +51,7 @@ pub(super) fn relocate(
 fn check_majority_without(
     moved: NodeId,
     cluster: &Cluster,
-    client: &mut Client,
+    client: &Client,
     (members, _): &List,
 ) -> anyhow::Result<()> {
     let voters = members.iter().filter(|(_, member)| member.voter);

@@ -10,11 +10,11 @@ use bytes::Bytes;
 
 use super::{Cell, address};
 use crate::ClientConfig;
+use crate::client::call::outbox::Transmit;
+use crate::client::call::search::Target;
+use crate::client::call::state::ClientState;
 use crate::client::call::{Burst, Call, End};
-use crate::client::outbox::Transmit;
-use crate::client::search::Target;
-use crate::client::servers::Servers;
-use crate::client::state::ClientState;
+use crate::client::cluster::servers::Servers;
 use crate::codec::AnyAsk;
 
 pub(super) enum Event {
@@ -53,7 +53,7 @@ pub(super) async fn run(port: &RefCell<Port>, seed: u64, cell: &Cell) {
     loop {
         let known = client.servers.nodes().next().unwrap();
         client.choose_first_node(target, known);
-        let request = client.next_request(ask.clone()).unwrap();
+        let request = client.next_request(ask.clone());
         let until = now() + client.config.timeout;
         let mut call = Call::new(now(), client, request, target, until);
         let end = loop {

@@ -50,15 +50,9 @@ pub(super) struct Caller {
 
 /// Creates a production client on the fake system. All clients get the same address and port.
 fn new_client(system: &FakeSystem, config: ClientConfig, seed: u64) -> Client {
-    let surroundings = ClientSystem {
-        socket: Box::new(system.clone()),
-        local: address(CLIENT),
-        lookups: Box::new(system.clone()),
-        clock: system.state().site.clock.clone(),
-        seed,
-        salt: 0,
-    };
-    Client::over(config, surroundings)
+    let (socket, clock) = ((address(CLIENT), seed), system.state().site.clock.clone());
+    let surroundings = ClientSystem::with_one_socket(system.clone(), socket, clock);
+    Client::over(config, surroundings).expect("the configuration is valid")
 }
 
 impl Caller {
@@ -81,7 +75,7 @@ impl Caller {
         mut config: ClientConfig,
         lifetime: Duration,
         length: usize,
-        call: fn(&mut Client, Bytes) -> Result<Bytes, ClientError>,
+        call: fn(&Client, Bytes) -> Result<Bytes, ClientError>,
     ) {
         self.number += 1;
         // Use the timeout to make the call return when the client is killed. From then on, the fake
@@ -90,7 +84,7 @@ impl Caller {
         let end = self.now() + lifetime;
         self.system.state().site.killed_at = Some(end);
         let mut client = new_client(&self.system, config, 2);
-        let _ = call(&mut client, vec![self.number; length].into());
+        let _ = call(&client, vec![self.number; length].into());
         drop(client);
         let site = &mut self.system.state().site;
         site.killed_at = None;
@@ -211,12 +205,12 @@ impl Caller {
     fn call(
         &mut self,
         length: usize,
-        call: fn(&mut Client, Bytes) -> Result<Bytes, ClientError>,
+        call: fn(&Client, Bytes) -> Result<Bytes, ClientError>,
     ) -> (Bytes, Result<Bytes, ClientError>) {
         self.number += 1;
         self.system.state().usage = Usage::default();
         let (begun, input) = (self.now(), Bytes::from(vec![self.number; length]));
-        let result = call(&mut self.client, input.clone());
+        let result = call(&self.client, input.clone());
         let taken = self.now().since(begun);
         self.check_cost(begun, taken, length);
         let mut state = self.system.state();

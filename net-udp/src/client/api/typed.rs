@@ -1,0 +1,232 @@
+//! A client for a [typed](biglock::typed) state.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use biglock::typed::{self, Command, Queryable, State, Typed, TypedError};
+use bytes::Bytes;
+use thiserror::Error;
+
+use super::future::{ClientFuture, Mode};
+use super::handle::Client;
+use crate::client::config::ClientConfig;
+use crate::client::error::ClientError;
+use crate::client::queue::calls::Kind;
+
+/// A reader that answers the queries of a [`TypedClient`]. Pass it to
+/// [`UdpTransport::with_reader`](crate::UdpTransport::with_reader), and a clone of `state` to the
+/// node.
+pub fn typed_reader<S: Queryable + 'static>(
+    state: Typed<S>,
+) -> impl Fn(&[u8]) -> Bytes + Send + Sync + 'static {
+    move |query| state.answer(query)
+}
+
+/// A client of a cluster whose state has the type `S`. It accepts only that state's commands and
+/// queries. Like a [`Client`], it serves any number of threads and tasks.
+///
+/// A call or query fails if its types are not those that the nodes run.
+///
+/// ```
+/// use biglock::typed::Queryable;
+/// use biglock_udp::{TypedClient, TypedClientError};
+/// # #[derive(serde::Serialize, serde::Deserialize)] struct Add(u64);
+/// # impl biglock::typed::Command for Add { type Reply = (); }
+/// # #[derive(serde::Serialize, serde::Deserialize)] struct Exceeds(u64);
+///
+/// async fn add<Sum>(client: &TypedClient<Sum>) -> Result<bool, TypedClientError>
+/// where
+///     Sum: Queryable<Command = Add, Query = Exceeds, Answer = bool> + 'static,
+/// {
+///     client.call_async(&Add(2)).await?; // exactly once
+///     client.query_async(Exceeds(1)).await // linearizable
+/// }
+/// ```
+///
+/// A command of another type does not compile:
+///
+/// ```compile_fail,E0308
+/// # use biglock::typed::{Command, State};
+/// # use biglock_udp::TypedClient;
+/// # #[derive(serde::Serialize, serde::Deserialize)] struct Add(u64);
+/// # impl Command for Add { type Reply = (); }
+/// # #[derive(serde::Serialize, serde::Deserialize)] struct Subtract(u64);
+/// # impl Command for Subtract { type Reply = (); }
+/// fn subtract<Sum: State<Command = Add>>(client: &TypedClient<Sum>) {
+///     let _ = client.call(&Subtract(2));
+/// }
+/// ```
+///
+/// Nor does a query of another type:
+///
+/// ```compile_fail,E0308
+/// # use biglock::typed::Queryable;
+/// # use biglock_udp::TypedClient;
+/// # struct Exceeds(u64);
+/// fn ask<Sum>(client: &TypedClient<Sum>)
+/// where
+///     Sum: Queryable<Query = Exceeds, Answer = bool> + 'static,
+/// {
+///     let _ = client.query(1_u64);
+/// }
+/// ```
+pub struct TypedClient<S> {
+    client: Client,
+    state: PhantomData<fn(S)>,
+}
+
+impl<S: State> TypedClient<S> {
+    /// Creates a client; see [`Client::connect`].
+    ///
+    /// # Errors
+    /// See [`Client::connect`].
+    pub fn connect(config: ClientConfig) -> Result<TypedClient<S>, ClientError> {
+        Client::connect(config).map(TypedClient::from)
+    }
+
+    /// Runs a command exactly once, and returns its reply; see [`Client::call`].
+    ///
+    /// # Errors
+    /// If there is no reply. [`TypedClientError::may_have_run`] shows whether the command may have
+    /// run.
+    pub fn call(&self, command: &S::Command) -> Result<Reply<S>, TypedClientError> {
+        Mode::block(|mode| {
+            self.run(
+                mode,
+                Kind::Command,
+                typed::encode(command),
+                decode_reply::<S>,
+            )
+        })
+    }
+
+    /// Starts a [`call`](TypedClient::call), and returns its result as a future.
+    pub fn call_async(&self, command: &S::Command) -> ClientFuture<Reply<S>, TypedClientError>
+    where
+        S: 'static,
+    {
+        Mode::future(|mode| {
+            self.run(
+                mode,
+                Kind::Command,
+                typed::encode(command),
+                decode_reply::<S>,
+            )
+        })
+    }
+
+    /// Like [`TypedNode::upgrade`](typed::TypedNode::upgrade).
+    ///
+    /// # Errors
+    /// [`TypedError::NotUpgraded`], or if there is no reply. It is always safe to call it again.
+    pub fn upgrade(&self) -> Result<(), TypedClientError> {
+        let reply = self.client.call(typed::encode_upgrade(S::VERSION))?;
+        Ok(typed::decode_upgrade(&reply)?)
+    }
+
+    /// Returns a clone with another timeout; see [`Client::with_timeout`].
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> TypedClient<S> {
+        self.client.with_timeout(timeout).into()
+    }
+
+    /// Waits for the calls of all clones, and closes the session; see [`Client::close`].
+    ///
+    /// # Errors
+    /// See [`Client::close`].
+    pub fn close(&self) -> Result<(), ClientError> {
+        self.client.close()
+    }
+
+    /// Starts to [`close`](TypedClient::close) the client, and returns the result as a future.
+    pub fn close_async(&self) -> ClientFuture<()> {
+        self.client.close_async()
+    }
+
+    /// The underlying untyped client, for membership changes, backups and leadership transfers.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Starts a call. The caller has encoded it, and also decodes the result, so that no user code
+    /// runs on the client's threads.
+    fn run<T>(
+        &self,
+        mode: Mode,
+        kind: Kind,
+        encoded: Result<Bytes, TypedError>,
+        decode: fn(&[u8]) -> Result<T, TypedError>,
+    ) -> impl Future<Output = Result<T, TypedClientError>> + Send + use<S, T> {
+        let call = encoded.map(|bytes| self.client.start(mode, kind, bytes));
+        async move { Ok(decode(&call?.await?)?) }
+    }
+}
+
+type Reply<S> = <<S as State>::Command as Command>::Reply;
+
+fn decode_reply<S: State>(reply: &[u8]) -> Result<Reply<S>, TypedError> {
+    typed::decode_reply::<S::Command>(reply)
+}
+
+impl<S: Queryable> TypedClient<S> {
+    /// Runs a linearizable query on any node; see [`Client::read`]. The nodes need a
+    /// [`typed_reader`].
+    ///
+    /// # Errors
+    /// If there is no answer in time, or the node has no reader or cannot decode the query.
+    pub fn query(&self, query: S::Query) -> Result<S::Answer, TypedClientError> {
+        let query = typed::encode_query::<S>(&query);
+        Mode::block(|mode| self.run(mode, Kind::Read, query, typed::decode_answer::<S>))
+    }
+
+    /// Starts a [`query`](TypedClient::query), and returns its result as a future.
+    pub fn query_async(&self, query: S::Query) -> ClientFuture<S::Answer, TypedClientError>
+    where
+        S: 'static,
+    {
+        let query = typed::encode_query::<S>(&query);
+        Mode::future(|mode| self.run(mode, Kind::Read, query, typed::decode_answer::<S>))
+    }
+}
+
+impl<S> Clone for TypedClient<S> {
+    fn clone(&self) -> TypedClient<S> {
+        self.client.clone().into()
+    }
+}
+
+impl<S> From<Client> for TypedClient<S> {
+    fn from(client: Client) -> TypedClient<S> {
+        let state = PhantomData;
+        TypedClient { client, state }
+    }
+}
+
+impl<S> fmt::Debug for TypedClient<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("TypedClient").field(&self.client).finish()
+    }
+}
+
+/// Why a call of a [`TypedClient`] failed.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum TypedClientError {
+    /// The request failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// A value could not be encoded or decoded.
+    #[error(transparent)]
+    Typed(#[from] TypedError),
+}
+
+impl TypedClientError {
+    /// Whether the cluster may have run the command, or may still run it.
+    pub fn may_have_run(&self) -> bool {
+        match self {
+            TypedClientError::Client(why) => why.may_have_run(),
+            TypedClientError::Typed(why) => matches!(why, TypedError::UnreadableReply(_)),
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Sends a batch on a lane, and gives each caller its result.
+
+use std::time::Duration;
+
+use biglock::codec::bounded;
+use biglock::{Outside, SessionReply, SessionRequest, Time};
+
+use super::{Callers, Lane};
+use crate::client::call::search::Target;
+use crate::client::error::{ClientError, LastResponse};
+use crate::client::queue::batches::{Batch, Report};
+use crate::client::queue::calls::{CallResult, Kind, UserCall};
+use crate::client::queue::lanes::Loan;
+use crate::client::shared::Shared;
+use crate::codec::{AnyAsk, CallOutcome, MAX_CONTENT, NumberedCommand, Outcome, Refused};
+
+/// What becomes of a call when its request ends.
+enum Fate {
+    Ends(CallResult),
+    /// It returns to the queue. A command keeps its number.
+    Resend,
+    /// Its result has this size, so it returns to the queue as a large call.
+    ResendAlone(u64),
+}
+
+pub(crate) fn send(shared: &Shared, outside: &mut Outside, mut batch: Batch, loan: Loan) {
+    let mut report = Report::default();
+    let fates = match Lane::of(shared, loan) {
+        Ok(mut lane) => {
+            lane.state.batch_test.is_wanted = batch.tests_node;
+            let sent = exchange((shared, outside), &mut lane, &mut batch, &mut report);
+            lane.state.batch_test.is_wanted = false;
+            let now = lane.now();
+            report.lane = Some(lane);
+            sent.unwrap_or_else(|why| fail_all(now, &batch, &why))
+        }
+        Err(error) => {
+            tracing::warn!(%error, "the client cannot open another socket, so calls wait longer");
+            Vec::new()
+        }
+    };
+    let fates = fates
+        .into_iter()
+        .chain(std::iter::repeat_with(|| Fate::Resend));
+    let mut results = Vec::with_capacity(batch.calls.len());
+    let mut ended = Vec::with_capacity(batch.calls.len());
+    for (mut call, fate) in batch.calls.drain(..).zip(fates) {
+        match fate {
+            Fate::Ends(result) => {
+                match &result {
+                    Ok(reply) => report.sizes.push(reply.len() as u64),
+                    Err(_) => report.failed.push(ended.len()),
+                }
+                if let Err(ClientError::SessionExpired) = result {
+                    report.ended_session = call.number.map(|number| number.session);
+                }
+                results.push(result);
+                ended.push(call);
+            }
+            _ if !call.is_open() => {}
+            Fate::Resend => report.resend.push(call),
+            Fate::ResendAlone(size) => {
+                call.is_large = true;
+                report.sizes.push(size);
+                report.resend.push(call);
+            }
+        }
+    }
+    batch.calls = ended;
+    shared.enter(outside, "finish a batch", |state| {
+        state.finish_batch(&batch, report);
+    });
+    for (call, result) in batch.calls.iter_mut().zip(results) {
+        call.finish(outside, result);
+    }
+}
+
+/// Sends the calls, after opening a session if necessary. Returns the fates of the first calls.
+fn exchange(
+    (shared, outside): (&Shared, &mut Outside),
+    lane: &mut Lane,
+    batch: &mut Batch,
+    report: &mut Report,
+) -> Result<Vec<Fate>, ClientError> {
+    if let Some(former) = batch.new_session {
+        if let Some(id) = former {
+            lane.close_session((shared, outside), id, batch)?;
+            report.ended_session = Some(id);
+        }
+        let session = lane.open_session((shared, outside), batch)?;
+        batch.calls.retain(UserCall::is_open);
+        shared.enter(outside, "store the session", |state| {
+            state.on_session_opened(batch, session);
+        });
+    }
+    let is_batch = batch.calls.len() > 1;
+    let result = lane.request((shared, outside), request_of(batch), batch);
+    let attempts = lane.attempts();
+    let fates = result.and_then(|outcome| {
+        let outcomes = match outcome {
+            // The node takes no batches.
+            Outcome::Undecided => Vec::new(),
+            Outcome::Value(list) if is_batch => bounded::decode_within(&list, MAX_CONTENT)?,
+            other => vec![single_outcome(batch.kind(), other)?; batch.calls.len()],
+        };
+        let fate = |(call, outcome)| fate_of(call, outcome, attempts);
+        Ok(Vec::from_iter(batch.calls.iter().zip(outcomes).map(fate)))
+    });
+    report.sent = batch.calls.len();
+    report.answered = fates.as_ref().map_or(0, Vec::len);
+    mark_as_sent(batch, attempts > 0);
+    fates
+}
+
+fn mark_as_sent(batch: &mut Batch, was_sent: bool) {
+    for call in &mut batch.calls {
+        call.may_have_run |= was_sent && call.number.is_some();
+    }
+}
+
+/// A single call needs no batch, so nodes of any release understand it.
+fn request_of(batch: &Batch) -> (AnyAsk, Target) {
+    let (calls, seen) = (&batch.calls, batch.seen);
+    let Some(number) = calls[0].number else {
+        let ask = match &calls[..] {
+            [call] => AnyAsk::Read(call.payload.clone()),
+            _ => AnyAsk::Reads(calls.iter().map(|call| call.payload.clone()).collect()),
+        };
+        return (ask, Target::Any);
+    };
+    let numbered = |call: &UserCall| NumberedCommand {
+        sequence: call.number.expect("all commands have numbers").sequence,
+        command: call.payload.clone(),
+    };
+    let ask = match &calls[..] {
+        [call] => AnyAsk::Session(SessionRequest::Call {
+            session: number.session,
+            sequence: number.sequence,
+            seen,
+            command: call.payload.clone(),
+        }),
+        _ => AnyAsk::Commands {
+            session: number.session,
+            seen,
+            commands: calls.iter().map(numbered).collect(),
+        },
+    };
+    (ask, Target::Leader)
+}
+
+/// Converts the reply to a single call into the form that it would have in a batch.
+fn single_outcome(kind: Kind, outcome: Outcome) -> Result<CallOutcome, ClientError> {
+    Ok(match (kind, outcome) {
+        (Kind::Command, Outcome::Session(SessionReply::Done(reply)))
+        | (Kind::Read, Outcome::Value(reply)) => CallOutcome::Done(reply),
+        // `Forgotten` means that a client with higher sequence numbers shares the session.
+        (Kind::Command, Outcome::Session(SessionReply::Expired | SessionReply::Forgotten)) => {
+            CallOutcome::SessionExpired
+        }
+        (_, Outcome::TooLarge { size, limit }) => CallOutcome::TooLarge { size, limit },
+        (Kind::Read, Outcome::Refused(Refused::Address { why })) => {
+            CallOutcome::ReaderPanicked(why)
+        }
+        (_, other) => return Err(ClientError::of(other)),
+    })
+}
+
+/// `attempts` is the number of times that the request with this outcome was sent.
+fn fate_of(call: &UserCall, outcome: CallOutcome, attempts: u32) -> Fate {
+    Fate::Ends(match outcome {
+        CallOutcome::Done(reply) => Ok(reply),
+        CallOutcome::SendAlone { size } => return Fate::ResendAlone(size),
+        // Do not retry in a new session: a duplicate may have run before this session expired.
+        CallOutcome::SessionExpired => Err(ClientError::SessionExpired),
+        // If the command was sent only once, it cannot have run, because this node also rejects any
+        // network duplicate. If it was retried, another attempt may have been accepted under a
+        // higher size limit: by another node, or by this node before a restart.
+        CallOutcome::TooLarge { size, limit } => Err(ClientError::TooLarge {
+            size,
+            limit,
+            may_have_run: call.may_have_run || attempts > 1,
+        }),
+        CallOutcome::ReaderPanicked(why) => Err(ClientError::ReaderPanicked(why)),
+    })
+}
+
+/// Gives each call the error of its request. If that request only ran out of time before it was
+/// sent, or went to the wrong cluster, the calls with time left are resent instead.
+fn fail_all(now: Time, batch: &Batch, error: &ClientError) -> Vec<Fate> {
+    let is_timeout = match error {
+        ClientError::Unresolved { .. } => batch.deadline() <= now,
+        other => matches!(other, ClientError::TimedOut { .. }),
+    };
+    let fate = |call: &UserCall| match is_timeout && call.deadline > now {
+        true => Fate::Resend,
+        false => Fate::Ends(Err(error_of(call, error))),
+    };
+    batch.calls.iter().map(fate).collect()
+}
+
+/// Adapts a request's error to one call, which has its own timeout, and may have been sent in an
+/// earlier request or not at all.
+fn error_of(call: &UserCall, error: &ClientError) -> ClientError {
+    match error {
+        ClientError::TimedOut { heard, .. } => call.timed_out(*heard),
+        _ if call.may_have_run && !error.may_have_run() => call.timed_out(LastResponse::Nothing),
+        _ => error.duplicate(),
+    }
+}
+
+impl Callers for Batch {
+    fn timeout(&self) -> Duration {
+        let open = self.calls.iter().filter(|call| call.is_open());
+        open.map(|call| call.timeout).min().unwrap_or_default()
+    }
+
+    fn deadline(&self) -> Time {
+        let open = self.calls.iter().filter(|call| call.is_open());
+        open.map(|call| call.deadline).min().unwrap_or(Time::ZERO)
+    }
+
+    fn continue_after(
+        &mut self,
+        shared: &Shared,
+        outside: &mut Outside,
+        error: &ClientError,
+    ) -> bool {
+        let now = shared.system.clock.now();
+        if self.calls.iter().all(|call| call.deadline <= now) {
+            return false;
+        }
+        mark_as_sent(self, error.may_have_run());
+        let is_late = |call: &UserCall| call.is_open() && call.deadline <= now;
+        shared.enter(outside, "give up calls", |state| {
+            let late = self.calls.iter().filter(|call| is_late(call));
+            late.for_each(|call| state.on_failure(call));
+        });
+        for call in self.calls.iter_mut().filter(|call| is_late(call)) {
+            call.finish(outside, Err(error_of(call, error)));
+        }
+        true
+    }
+}

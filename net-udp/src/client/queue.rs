@@ -1,0 +1,396 @@
+//! The state that all clones and lanes of a client share, guarded by one monitor.
+//!
+//! The code in this directory runs **under the client's lock**. It does no I/O and wakes no caller.
+//! It collects such work in [`Effects`], which `Shared::enter` performs after releasing the lock.
+//!
+//! Calls wait in four *lines*: commands and reads, each small or large. A request carries calls of
+//! one line, and each line has its own lanes, so a large value never holds up a small call.
+
+mod admission;
+pub(super) mod batches;
+pub(super) mod calls;
+pub(super) mod host_table;
+pub(super) mod lanes;
+mod pace;
+pub(super) mod session;
+pub(super) mod workers;
+
+use std::time::Duration;
+
+use biglock::Time;
+use biglock::lock::{Guarded, Promise, opaque_debug};
+use fastrand::Rng;
+
+use super::config::ClientConfig;
+use super::error::{ClientError, LastResponse};
+use super::lane::Lane;
+use admission::Admission;
+use batches::Batch;
+use calls::{Calls, Kind, UserCall};
+use host_table::HostTable;
+use lanes::{Lanes, Loan};
+use pace::Pace;
+use session::Session;
+use workers::{Summons, Workers};
+
+/// The maximum number of requests that one line has in flight.
+const MAX_LANES_PER_LINE: usize = 32;
+
+/// The memory limit of the queue, in bytes. Each call counts as its size plus `CALL_OVERHEAD`.
+const MAX_QUEUED_BYTES: usize = 256 << 20;
+const CALL_OVERHEAD: usize = 1 << 10;
+
+/// The upper bound for a client's first sequence number. It keeps the numbers exact in a storage
+/// that uses signed integers or JSON.
+const MAX_FIRST_SEQUENCE: u64 = 1 << 52;
+
+/// The state of a client.
+pub struct ClientLockState {
+    /// The time of the latest critical section.
+    pub(super) now: Time,
+    /// The configured timeouts of a call and of the session.
+    timeout: Duration,
+    patience: Duration,
+    lines: [Line; 4],
+    paces: [Pace; 2],
+    next_id: u64,
+    session: Session,
+    pub(super) lanes: Lanes,
+    pub(super) host_table: HostTable,
+    pub(super) workers: Workers,
+    pub(super) phase: Phase,
+    closers: Vec<Closer>,
+    effects: Effects,
+}
+
+opaque_debug!(ClientLockState);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    Open,
+    /// New calls are refused, and the earlier ones are finishing.
+    Draining,
+    ClosingSession,
+    /// The threads exit. This is also the phase after a panic.
+    Closed,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct LineId {
+    kind: Kind,
+    is_large: bool,
+}
+
+struct Line {
+    calls: Calls,
+    /// When the newest call began.
+    newest: Time,
+    admission: Admission,
+    /// The number of requests in flight, and of the calls in them.
+    requests: usize,
+    in_flight: usize,
+}
+
+/// What a critical section leaves for its thread to do without the lock. Waking a caller and
+/// dropping a payload can both run user code.
+#[derive(Default)]
+pub(super) struct Effects {
+    pub(super) summons: Option<Summons>,
+    pub(super) failed: Vec<(UserCall, ClientError)>,
+    pub(super) discarded: Vec<Box<dyn Send>>,
+}
+
+/// A caller of `close`.
+pub(super) struct Closer {
+    pub(super) timeout: Duration,
+    pub(super) result: Promise<Result<(), ClientError>>,
+}
+
+/// What the thread that closes the session needs.
+pub(super) struct Closing {
+    pub(super) session: Option<u64>,
+    pub(super) loan: Loan,
+    /// How long to wait for the cluster's reply. `None` if nobody has called `close`.
+    pub(super) timeout: Option<Duration>,
+}
+
+impl LineId {
+    const ALL: [LineId; 4] = [
+        LineId::new(Kind::Command, false),
+        LineId::new(Kind::Command, true),
+        LineId::new(Kind::Read, false),
+        LineId::new(Kind::Read, true),
+    ];
+
+    const fn new(kind: Kind, is_large: bool) -> LineId {
+        LineId { kind, is_large }
+    }
+
+    fn of(call: &UserCall) -> LineId {
+        LineId::new(call.kind, call.is_large)
+    }
+
+    fn with_size(self, is_large: bool) -> LineId {
+        LineId::new(self.kind, is_large)
+    }
+
+    fn index(self) -> usize {
+        2 * self.kind as usize + usize::from(self.is_large)
+    }
+}
+
+impl ClientLockState {
+    pub(super) fn new(config: &ClientConfig, lane: Box<Lane>) -> ClientLockState {
+        let line = |_| Line {
+            calls: Calls::default(),
+            newest: Time::ZERO,
+            admission: Admission::INITIAL,
+            requests: 0,
+            in_flight: 0,
+        };
+        ClientLockState {
+            now: Time::ZERO,
+            timeout: config.timeout,
+            patience: config.patience,
+            lines: std::array::from_fn(line),
+            paces: Default::default(),
+            next_id: 0,
+            session: Session::new(Rng::with_seed(lane.id()).u64(1..MAX_FIRST_SEQUENCE)),
+            lanes: Lanes::new(lane),
+            host_table: HostTable::new(config.host_names(None)),
+            workers: Workers::default(),
+            phase: Phase::Open,
+            closers: Vec::new(),
+            effects: Effects::default(),
+        }
+    }
+
+    fn line(&self, id: LineId) -> &Line {
+        &self.lines[id.index()]
+    }
+
+    fn line_mut(&mut self, id: LineId) -> &mut Line {
+        &mut self.lines[id.index()]
+    }
+
+    fn pace(&self, kind: Kind) -> &Pace {
+        &self.paces[kind as usize]
+    }
+
+    fn pace_mut(&mut self, kind: Kind) -> &mut Pace {
+        &mut self.paces[kind as usize]
+    }
+
+    /// Queues the call of a future, or refuses it. Returns the call's ID.
+    pub(super) fn start_async(&mut self, call: UserCall) -> u64 {
+        let bytes = |line: &Line| line.calls.bytes() + CALL_OVERHEAD * line.calls.len();
+        let queued = self.lines.iter().map(bytes).sum::<usize>();
+        let is_full = queued + call.size() + CALL_OVERHEAD > MAX_QUEUED_BYTES;
+        self.start(call, is_full.then_some(ClientError::QueueFull))
+    }
+
+    /// Queues the call of a blocked thread. If no other call is ahead and it may leave now, returns
+    /// it as a batch for that thread to send. The thread never sends other calls, because it must
+    /// be free to return at its own deadline.
+    ///
+    /// The queue's memory limit does not apply, because each thread has only one such call.
+    pub(super) fn start_blocking(&mut self, call: UserCall) -> Option<(Batch, Loan)> {
+        let id = LineId::of(&call);
+        let is_first = self.line(id).calls.is_empty();
+        self.start(call, None);
+        is_first.then(|| self.take_from(id))?
+    }
+
+    fn start(&mut self, mut call: UserCall, refusal: Option<ClientError>) -> u64 {
+        self.next_id += 1;
+        (call.id, call.begun, call.deadline) = (self.next_id, self.now, self.now + call.timeout);
+        let is_closed = self.phase != Phase::Open;
+        if let Some(why) = is_closed.then_some(ClientError::Closed).or(refusal) {
+            self.effects.failed.push((call, why));
+        } else {
+            let line = self.line_mut(LineId::of(&call));
+            // An empty queue means that any overload is over.
+            if line.calls.is_empty() {
+                line.admission = Admission::INITIAL;
+            }
+            line.newest = call.begun;
+            line.calls.insert(call);
+        }
+        self.next_id
+    }
+
+    /// Handles a dropped future. If its call is queued and has not been sent, the call is either
+    /// cancelled or detached.
+    pub(super) fn abandon(&mut self, id: u64, was_polled: bool) {
+        let mut lines = self.lines.iter_mut();
+        let Some(mut call) = lines.find_map(|line| line.calls.remove_unnumbered(id)) else {
+            return;
+        };
+        if was_polled {
+            self.effects.discarded.push(Box::new(call));
+        } else {
+            (call.is_detached, call.deadline) = (true, Time::NEVER);
+            self.line_mut(LineId::of(&call)).calls.insert(call);
+        }
+    }
+
+    /// Fails the queued calls whose deadline has passed.
+    pub(super) fn expire(&mut self) {
+        for index in 0..self.lines.len() {
+            while let Some(call) = self.lines[index].calls.pop_expired(self.now) {
+                let heard = match call.may_have_run {
+                    true => LastResponse::Undecided(self.lanes.knowledge.first_node),
+                    false => LastResponse::NotSent,
+                };
+                self.fail_queued(call, heard);
+            }
+        }
+    }
+
+    fn fail_queued(&mut self, call: UserCall, heard: LastResponse) {
+        if let Some(number) = call.number {
+            self.session.on_failure(&call);
+            self.session.release(number.sequence);
+            self.session.forget_replies();
+        }
+        let error = call.timed_out(heard);
+        self.effects.failed.push((call, error));
+    }
+
+    /// Records that a thread could not be started. Any other thread becomes the watcher when it has
+    /// finished its batch. If there is none, the queued calls fail, and so does `close`. Returns
+    /// the callers of `close` in that case.
+    pub(super) fn on_spawn_failure(&mut self, why: &ClientError) -> Vec<Closer> {
+        self.workers.count -= 1;
+        self.workers.has_watcher = false;
+        if self.workers.count > 0 {
+            return Vec::new();
+        }
+        // Only threads send batches, so none of these calls has been sent.
+        for line in &mut self.lines {
+            let calls = std::iter::from_fn(|| line.calls.pop_first());
+            (self.effects.failed).extend(calls.map(|call| (call, why.duplicate())));
+        }
+        std::mem::take(&mut self.closers)
+    }
+
+    pub(super) fn return_lane(&mut self, lane: Box<Lane>) {
+        let surplus = match self.phase {
+            Phase::Closed => Some(lane),
+            _ => self.lanes.take_back(lane),
+        };
+        (self.effects.discarded).extend(surplus.map(|lane| lane as Box<dyn Send>));
+    }
+
+    /// Refuses new calls from now on. `closer` is told when the session has been closed, and is
+    /// returned if that has already happened.
+    pub(super) fn begin_closing(&mut self, closer: Option<Closer>) -> Option<Closer> {
+        if self.phase == Phase::Closed {
+            return closer;
+        }
+        self.phase = self.phase.max(Phase::Draining);
+        self.closers.extend(closer);
+        None
+    }
+
+    /// Whether all calls have ended. For a caller of `close`, that includes the delivery of their
+    /// results.
+    fn may_close_session(&self) -> bool {
+        let is_idle = |line: &Line| line.calls.is_empty() && line.requests == 0;
+        self.phase == Phase::Draining
+            && self.lines.iter().all(is_idle)
+            && (self.closers.is_empty() || self.workers.busy == 0)
+    }
+
+    pub(super) fn has_no_closer(&self) -> bool {
+        self.closers.is_empty()
+    }
+
+    pub(super) fn take_closing(&mut self) -> Option<Closing> {
+        self.may_close_session().then(|| {
+            self.phase = Phase::ClosingSession;
+            Closing {
+                session: self.session.open.take().map(|open| open.id),
+                loan: self.lanes.lend(),
+                timeout: self.closers.iter().map(|closer| closer.timeout).max(),
+            }
+        })
+    }
+
+    /// Ends the client, and returns the callers of `close`.
+    pub(super) fn finish_closing(&mut self) -> Vec<Closer> {
+        self.phase = Phase::Closed;
+        std::mem::take(&mut self.closers)
+    }
+
+    /// When the watcher has work. `Time::ZERO` means now.
+    pub(super) fn next_work(&self) -> Time {
+        if self.phase == Phase::Closed || self.may_close_session() {
+            return Time::ZERO;
+        }
+        let deadlines = self.lines.iter().map(|line| line.calls.next_deadline());
+        deadlines.fold(self.next_batch(), Time::min)
+    }
+
+    /// Ends a critical section. If `may_summon` is set, ensures that waiting calls have a watcher.
+    pub(super) fn take_effects(&mut self, may_summon: bool) -> Effects {
+        if self.phase == Phase::Closed {
+            // Dropping a promise ends the wait for it. Calls are left only after a panic.
+            let calls = self
+                .lines
+                .each_mut()
+                .map(|it| std::mem::take(&mut it.calls));
+            let waiting = (self.closers.split_off(0), self.workers.parked.split_off(0));
+            let lanes = Vec::from_iter(self.lanes.take_all());
+            (self.effects.discarded).push(Box::new((calls, waiting, lanes)));
+        } else if may_summon
+            && (self.lines.iter().any(|line| !line.calls.is_empty()) || self.may_close_session())
+        {
+            self.effects.summons = self.workers.summon();
+        }
+        std::mem::take(&mut self.effects)
+    }
+}
+
+/// The threads that wait on the client's monitor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Waiter {
+    /// The one thread that waits for a batch or a deadline.
+    Watcher,
+    /// Lanes that wait for a DNS lookup while another lane is collecting the results.
+    Lookups,
+}
+
+/// The watcher's predicate is just [`next_work`](ClientLockState::next_work), so its alarm is all
+/// that it needs. The digest serves the lanes that wait for a lookup.
+impl Guarded for ClientLockState {
+    type Digest = (u64, bool);
+    type Audience = Waiter;
+
+    const AUDIENCES: &[Waiter] = &[Waiter::Watcher, Waiter::Lookups];
+
+    fn digest(&self) -> (u64, bool) {
+        let table = &self.host_table;
+        (table.resolved.version, table.is_collecting)
+    }
+
+    fn concerns(waiter: Waiter, _: &(u64, bool), _: &(u64, bool)) -> bool {
+        waiter == Waiter::Lookups
+    }
+
+    fn alarm(&self, waiter: Waiter) -> Option<Time> {
+        (waiter == Waiter::Watcher).then(|| self.next_work())
+    }
+
+    fn check(&self, _: &(u64, bool)) -> Result<(), String> {
+        let is_sound = |line: &Line| line.requests <= line.in_flight.min(MAX_LANES_PER_LINE);
+        if !self.lines.iter().all(is_sound) {
+            return Err("each request in flight has a call and a lane".into());
+        }
+        Ok(())
+    }
+
+    fn give_up(&mut self, _: &'static str) {
+        self.phase = Phase::Closed;
+    }
+}

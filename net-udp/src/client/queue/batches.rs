@@ -1,0 +1,291 @@
+//! Decides when queued calls leave, forms their batch, and learns from its results.
+
+use std::time::Duration;
+
+use biglock::Time;
+
+use super::admission::Waited;
+use super::calls::{Kind, UserCall};
+use super::lanes::Loan;
+use super::session::{Need, OpenSession};
+use super::{ClientLockState, LineId, MAX_LANES_PER_LINE};
+use crate::client::error::LastResponse;
+use crate::client::lane::Lane;
+use crate::codec::MAX_BATCH_BYTES;
+
+/// The calls that a lane sends in one request. It owns them until the request has ended.
+pub(crate) struct Batch {
+    /// Calls that time out stay in the list, so that the positions match those in the reply.
+    pub(crate) calls: Vec<UserCall>,
+    /// Set while the lane must open a session. Holds the session to close first, if any.
+    pub(crate) new_session: Option<Option<u64>>,
+    /// The commands acknowledge the replies below this sequence number.
+    pub(crate) seen: u64,
+    /// Whether to also test if the node takes batches.
+    pub(crate) tests_node: bool,
+    /// The line that counts this batch as in flight.
+    line: LineId,
+    count: usize,
+    /// The number of that line's calls in flight when the batch left, including its own.
+    in_flight: usize,
+    /// The lowest sequence number of the commands.
+    lowest: Option<u64>,
+    taken: Time,
+    /// The timeout and the deadline of the call that has waited longest.
+    oldest: (Duration, Time),
+}
+
+/// What a lane has found out about a batch.
+#[derive(Default)]
+pub(crate) struct Report {
+    /// `None` if no lane could be opened.
+    pub(crate) lane: Option<Box<Lane>>,
+    /// How many calls the request carried, and how many of them the reply covered.
+    pub(crate) sent: usize,
+    pub(crate) answered: usize,
+    /// The size of each result, including those that were too large for the batch.
+    pub(crate) sizes: Vec<u64>,
+    /// A session that has expired, or that the lane has closed.
+    pub(crate) ended_session: Option<u64>,
+    /// The positions of the calls that have failed, and the calls to send again.
+    pub(crate) failed: Vec<usize>,
+    pub(crate) resend: Vec<UserCall>,
+}
+
+/// The next request of a line.
+struct Plan {
+    not_before: Time,
+    /// The line that will count it.
+    line: LineId,
+    max_calls: usize,
+    need: Need,
+}
+
+impl Batch {
+    pub(crate) fn kind(&self) -> Kind {
+        self.line.kind
+    }
+}
+
+impl ClientLockState {
+    /// When the next batch may leave. `Time::NEVER` if that first takes a call or a reply.
+    pub(super) fn next_batch(&self) -> Time {
+        let plans = LineId::ALL.into_iter().filter_map(|id| self.plan(id));
+        (plans.map(|plan| plan.not_before).min()).unwrap_or(Time::NEVER)
+    }
+
+    fn plan(&self, id: LineId) -> Option<Plan> {
+        let (line, pace) = (self.line(id), self.pace(id.kind));
+        let first = line.calls.first()?;
+        let (small, large) = (id.with_size(false), id.with_size(true));
+        // If results have been large, a batch would only cost a round trip. But once all lanes for
+        // large calls are taken, batches separate the small results from the large ones.
+        let has_large_lane = self.line(large).requests < MAX_LANES_PER_LINE;
+        let seems_large =
+            pace.expects_large_results() && has_large_lane && self.line(large).calls.is_empty();
+        let counted = if id.is_large || seems_large {
+            large
+        } else {
+            small
+        };
+        let requests = self.line(counted).requests;
+
+        let mut room = if counted.is_large {
+            1
+        } else {
+            pace.window.saturating_sub(line.in_flight)
+        };
+        let need = self.need_of(first);
+        if id.kind == Kind::Command && first.number.is_none() {
+            let in_flight = self.line(small).in_flight + self.line(large).in_flight;
+            let within_budget = self.session.max_in_flight().saturating_sub(in_flight);
+            room = room.min(within_budget.max(usize::from(requests == 0)));
+        }
+        if room == 0 || need == Need::Wait || requests >= MAX_LANES_PER_LINE {
+            return None;
+        }
+
+        let takes_batches = self.lanes.knowledge.takes_batches();
+        let cannot_grow = counted.is_large
+            || takes_batches == Some(false)
+            || line.calls.len() >= pace.batch_limit
+            || line.calls.bytes() >= MAX_BATCH_BYTES;
+        let due = if requests == 0 || cannot_grow {
+            Time::ZERO
+        } else {
+            pace.gap_end()
+        };
+        Some(Plan {
+            not_before: due.max(self.lanes.available_from()),
+            line: counted,
+            max_calls: match takes_batches {
+                Some(true) => room.min(pace.batch_limit),
+                _ => 1,
+            },
+            need,
+        })
+    }
+
+    fn need_of(&self, call: &UserCall) -> Need {
+        if call.kind == Kind::Read || call.number.is_some() {
+            return Need::Nothing;
+        }
+        // A session is only certain to outlast the configured timeout, not a longer one.
+        (self.session).need(call.deadline.min(self.now + self.timeout))
+    }
+
+    /// Takes the next batch that may leave now, from whichever line has waited longest.
+    pub(crate) fn take_batch(&mut self) -> Option<(Batch, Loan)> {
+        let mut lines = LineId::ALL;
+        lines.sort_by_key(|id| self.line(*id).calls.first().map(|call| call.id));
+        let (mut batch, loan) = lines.into_iter().find_map(|id| self.take_from(id))?;
+        batch.tests_node = self.lanes.take_batch_test(self.now);
+        Some((batch, loan))
+    }
+
+    pub(super) fn take_from(&mut self, id: LineId) -> Option<(Batch, Loan)> {
+        while self
+            .line(id)
+            .calls
+            .first()
+            .is_some_and(|it| self.sheds(id, it))
+        {
+            let call = self.line_mut(id).calls.pop_first()?;
+            self.fail_queued(call, LastResponse::NotSent);
+        }
+        let plan = self.plan(id).filter(|plan| plan.not_before <= self.now)?;
+        let session = |call: &UserCall| call.number.map(|number| number.session);
+        let first_session = session(self.line(id).calls.first()?);
+        let (mut calls, mut bytes) = (Vec::new(), 0);
+        while let Some(next) = self.line(id).calls.first()
+            && calls.len() < plan.max_calls
+            && (calls.is_empty() || bytes + next.size() <= MAX_BATCH_BYTES)
+            && session(next) == first_session
+            && self.need_of(next) == plan.need
+            && !self.sheds(id, next)
+        {
+            let mut call = self.line_mut(id).calls.pop_first()?;
+            call.deadline = call.deadline.min(self.now + call.timeout);
+            bytes += call.size();
+            calls.push(call);
+        }
+        Some((self.begin_batch(calls, &plan), self.lanes.lend()))
+    }
+
+    /// Whether admission control rejects this call, because it has too little time left.
+    fn sheds(&self, id: LineId, call: &UserCall) -> bool {
+        let line = self.line(id);
+        let waited = Waited {
+            own: self.now.since(call.begun),
+            newest: self.now.since(line.newest),
+        };
+        !call.is_detached
+            && call.number.is_none()
+            && line.admission.time_for_call(call.timeout, waited).is_zero()
+    }
+
+    fn begin_batch(&mut self, calls: Vec<UserCall>, plan: &Plan) -> Batch {
+        let (now, line) = (self.now, self.line_mut(plan.line));
+        line.requests += 1;
+        line.in_flight += calls.len();
+        let mut batch = Batch {
+            new_session: None,
+            seen: 0,
+            tests_node: false,
+            line: plan.line,
+            count: calls.len(),
+            in_flight: line.in_flight,
+            lowest: None,
+            taken: now,
+            oldest: (calls[0].timeout, calls[0].deadline),
+            calls,
+        };
+        if !plan.line.is_large {
+            self.pace_mut(plan.line.kind).last_sent = now;
+        }
+        if let Need::NewSession(former) = plan.need {
+            (self.session.is_changing, batch.new_session) = (true, Some(former));
+        } else if plan.line.kind == Kind::Command {
+            self.number_commands(&mut batch);
+        }
+        batch
+    }
+
+    fn number_commands(&mut self, batch: &mut Batch) {
+        batch.lowest = self.session.begin_batch(&mut batch.calls);
+        batch.seen = self.session.seen();
+    }
+
+    /// Stores the session that the lane of `batch` has opened, and numbers the commands.
+    pub(crate) fn on_session_opened(&mut self, batch: &mut Batch, session: OpenSession) {
+        (self.session.open, self.session.is_changing) = (Some(session), false);
+        batch.new_session = None;
+        self.number_commands(batch);
+    }
+
+    /// Records that a command in flight has timed out. Call this before its caller is told.
+    pub(crate) fn on_failure(&mut self, command: &UserCall) {
+        self.session.on_failure(command);
+    }
+
+    /// Ends a batch. Call this before its callers are told, so that their next calls see the
+    /// effects.
+    pub(crate) fn finish_batch(&mut self, batch: &Batch, report: Report) {
+        let line = self.line_mut(batch.line);
+        line.requests -= 1;
+        line.in_flight -= batch.count;
+        match report.lane.is_some() {
+            true => self.learn(batch, &report),
+            false => self.lanes.on_open_failure(self.now),
+        }
+        if let Some(lane) = report.lane {
+            self.return_lane(lane);
+        }
+        if batch.new_session.is_some() {
+            self.session.is_changing = false;
+        }
+        if let Some(id) = report.ended_session {
+            self.session.on_end(id);
+        }
+        for position in report.failed {
+            self.session.on_failure(&batch.calls[position]);
+        }
+        if let Some(lowest) = batch.lowest {
+            self.session.release(lowest);
+        }
+        for call in report.resend {
+            if let Some(number) = call.number {
+                self.session.await_again(number);
+            }
+            self.line_mut(LineId::of(&call)).calls.insert(call);
+        }
+        self.session.forget_replies();
+    }
+
+    fn learn(&mut self, batch: &Batch, report: &Report) {
+        let (now, (timeout, deadline)) = (self.now, batch.oldest);
+        let (took, budget) = (now.since(batch.taken), deadline.since(batch.taken));
+        let admission = &mut self.line_mut(batch.line).admission;
+        if now >= deadline {
+            admission.on_timeout(timeout, budget);
+        }
+        if report.answered > 0 {
+            admission.on_answer(timeout, budget, took);
+        }
+
+        let longest = batch.calls.iter().map(|call| call.timeout).max();
+        let pace = self.pace_mut(batch.kind());
+        // A request that had little time to begin with says nothing about the latency.
+        if !batch.line.is_large && (report.answered > 0 || took >= timeout / 2) {
+            pace.on_latency(took, batch.in_flight, longest.unwrap_or(timeout));
+        }
+        if report.answered > 0 {
+            pace.on_results(report.sent, report.answered, &report.sizes);
+        }
+        let numbers = batch.calls.iter().chain(&report.resend);
+        let last = (numbers.filter_map(|call| call.number)).max_by_key(|it| it.sequence);
+        if let Some(last) = last.filter(|_| !report.sizes.is_empty()) {
+            (self.session).on_replies(last, &report.sizes, batch.taken + self.patience);
+        }
+    }
+}

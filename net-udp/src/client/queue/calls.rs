@@ -1,0 +1,165 @@
+//! A user's call, and a FIFO queue of such calls with their deadlines.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use biglock::lock::{OneshotReceiver, Promise, catch_panic, promise};
+use biglock::{Outside, Time};
+use bytes::Bytes;
+
+use crate::client::error::{ClientError, LastResponse};
+use crate::codec::{BYTES_PER_CALL, MAX_BATCHED_CALL};
+
+pub(crate) type CallResult = Result<Bytes, ClientError>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Command,
+    Read,
+}
+
+/// A command's session and sequence number. It keeps both until it ends.
+#[derive(Clone, Copy)]
+pub(crate) struct Number {
+    pub(crate) session: u64,
+    pub(crate) sequence: u64,
+}
+
+/// A command or query that has no result yet. It is either in the queue or in one batch.
+pub(crate) struct UserCall {
+    /// Counts the client's calls, in the order in which they began.
+    pub(super) id: u64,
+    pub(crate) kind: Kind,
+    pub(crate) payload: Bytes,
+    /// Whether the payload or the result is too large for a batch.
+    pub(crate) is_large: bool,
+    pub(crate) timeout: Duration,
+    pub(super) begun: Time,
+    /// `Time::NEVER` while the call is queued and detached.
+    pub(crate) deadline: Time,
+    /// Whether the future was dropped without being polled. Nobody would see an error, so the time
+    /// in the queue does not count against the timeout.
+    pub(super) is_detached: bool,
+    pub(crate) number: Option<Number>,
+    /// Whether this is a command that has been sent, in any request.
+    pub(crate) may_have_run: bool,
+    /// `None` once the caller has its result.
+    result: Option<Promise<CallResult>>,
+}
+
+impl UserCall {
+    pub(crate) fn new(
+        kind: Kind,
+        payload: Bytes,
+        timeout: Duration,
+    ) -> (UserCall, OneshotReceiver<CallResult>) {
+        let (result, receiver) = promise();
+        let call = UserCall {
+            id: 0,
+            kind,
+            is_large: payload.len() > MAX_BATCHED_CALL,
+            payload,
+            timeout,
+            begun: Time::ZERO,
+            deadline: Time::ZERO,
+            is_detached: false,
+            number: None,
+            may_have_run: false,
+            result: Some(result),
+        };
+        (call, receiver)
+    }
+
+    /// Whether the caller still waits for the result.
+    pub(crate) fn is_open(&self) -> bool {
+        self.result.is_some()
+    }
+
+    /// Gives the caller its result. This runs a task's waker, whose panic must not cost the other
+    /// calls of the batch their results.
+    pub(crate) fn finish(&mut self, outside: &Outside, result: CallResult) {
+        if let Some(promise) = self.result.take() {
+            let _ = catch_panic(|| promise.fulfill(outside, result));
+        }
+    }
+
+    pub(crate) fn timed_out(&self, heard: LastResponse) -> ClientError {
+        ClientError::TimedOut {
+            timeout: self.timeout,
+            heard,
+            may_have_run: self.may_have_run,
+        }
+    }
+
+    /// The bytes that the call adds to a batch.
+    pub(super) fn size(&self) -> usize {
+        self.payload.len() + BYTES_PER_CALL
+    }
+
+    fn place(&self) -> Place {
+        (self.number.is_none(), self.id)
+    }
+}
+
+/// A position in the queue. Commands that already have a number come first, because other commands
+/// may have to wait for their results. Otherwise calls are in the order in which they began.
+type Place = (bool, u64);
+
+#[derive(Default)]
+pub(super) struct Calls {
+    by_place: BTreeMap<Place, UserCall>,
+    deadlines: BTreeSet<(Time, Place)>,
+    /// The total [size](UserCall::size) of the calls.
+    bytes: usize,
+}
+
+impl Calls {
+    pub(super) fn len(&self) -> usize {
+        self.by_place.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_place.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn first(&self) -> Option<&UserCall> {
+        self.by_place.first_key_value().map(|(_, call)| call)
+    }
+
+    pub(super) fn next_deadline(&self) -> Time {
+        self.deadlines.first().map_or(Time::NEVER, |(at, _)| *at)
+    }
+
+    pub(super) fn insert(&mut self, call: UserCall) {
+        self.bytes += call.size();
+        self.deadlines.insert((call.deadline, call.place()));
+        self.by_place.insert(call.place(), call);
+    }
+
+    pub(super) fn pop_first(&mut self) -> Option<UserCall> {
+        let (_, call) = self.by_place.pop_first()?;
+        Some(self.release(call))
+    }
+
+    pub(super) fn pop_expired(&mut self, now: Time) -> Option<UserCall> {
+        let &(_, place) = self.deadlines.first().filter(|(at, _)| *at <= now)?;
+        let call = self.by_place.remove(&place)?;
+        Some(self.release(call))
+    }
+
+    /// Removes the call with this ID, unless it is a command that already has a number.
+    pub(super) fn remove_unnumbered(&mut self, id: u64) -> Option<UserCall> {
+        let call = self.by_place.remove(&(true, id))?;
+        Some(self.release(call))
+    }
+
+    fn release(&mut self, call: UserCall) -> UserCall {
+        self.bytes -= call.size();
+        self.deadlines.remove(&(call.deadline, call.place()));
+        call
+    }
+}

@@ -1,0 +1,169 @@
+//! The client's one session, which makes each command run exactly once.
+//!
+//! The cluster runs a session's commands in any order. It keeps their replies until a later command
+//! acknowledges them with `seen`, and never runs a command below `seen`. With concurrent commands,
+//! `seen` is the lowest sequence number that is still awaited.
+//!
+//! A command that has timed out may still be in the network. It must not run after a command that
+//! its caller starts next, or an `Acquire` could follow its `Release`. So after such a failure, no
+//! new command is sent until `seen` can pass the failed one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use biglock::Time;
+
+use super::calls::{Number, UserCall};
+
+/// The client tries to keep the replies that the cluster stores for it below this many bytes. The
+/// cluster evicts its largest session when all stored replies exceed four times as much.
+const REPLY_BUDGET: u64 = 16 << 20;
+
+/// What the cluster counts for each stored reply, besides its bytes.
+const BYTES_PER_REPLY: u64 = 16;
+
+/// Until the first reply, the client assumes this size, and so begins with four commands.
+const UNKNOWN_REPLY: u64 = REPLY_BUDGET / 4 - BYTES_PER_REPLY;
+
+#[derive(Clone, Copy)]
+pub(crate) struct OpenSession {
+    pub(crate) id: u64,
+    /// The earliest time at which the session can expire: the start of the last answered request
+    /// plus the session timeout (`patience`). This is a safe bound because expiry uses the log's
+    /// timestamps, which advance no faster than the leaders' clocks. It does not hold if this
+    /// machine's clock stops during a suspend.
+    pub(crate) lives_until: Time,
+}
+
+/// What the next new command needs before it can be sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Nothing,
+    /// Its lane must open a session, and first close the one with this ID, if any.
+    NewSession(Option<u64>),
+    /// It must wait for earlier commands, or for a session that another lane is opening.
+    Wait,
+}
+
+pub(super) struct Session {
+    pub(super) open: Option<OpenSession>,
+    /// Whether a lane is opening a session.
+    pub(super) is_changing: bool,
+    /// The sequence number of the next command. It starts at a random value, because a cluster that
+    /// has lost its data issues the same session IDs again. If two clients in one session used the
+    /// same number, one would get the other's stored reply, and its command would not run.
+    next_sequence: u64,
+    /// The lowest sequence number of each batch in flight, and that of each queued command.
+    awaited: BTreeSet<u64>,
+    /// The highest sequence number of a command that has failed, but may still run.
+    fence: u64,
+    /// The size of the replies that have arrived but that `seen` has not passed, by the highest
+    /// sequence number of their batch.
+    stored: BTreeMap<u64, u64>,
+    stored_bytes: u64,
+    /// The size of the largest recent reply. `None` before the first one.
+    largest_reply: Option<u64>,
+}
+
+impl Session {
+    pub(super) fn new(first_sequence: u64) -> Session {
+        Session {
+            open: None,
+            is_changing: false,
+            next_sequence: first_sequence,
+            awaited: BTreeSet::new(),
+            fence: 0,
+            stored: BTreeMap::new(),
+            stored_bytes: 0,
+            largest_reply: None,
+        }
+    }
+
+    /// The lowest sequence number whose reply the client may still need.
+    pub(super) fn seen(&self) -> u64 {
+        self.awaited.first().copied().unwrap_or(self.next_sequence)
+    }
+
+    /// What a new command needs, if the session must not expire before `until`.
+    pub(super) fn need(&self, until: Time) -> Need {
+        if self.is_changing || self.seen() <= self.fence || self.stored_bytes >= REPLY_BUDGET {
+            return Need::Wait;
+        }
+        match self.open {
+            None => Need::NewSession(None),
+            Some(open) if open.lives_until >= until => Need::Nothing,
+            Some(open) if self.awaited.is_empty() => Need::NewSession(Some(open.id)),
+            Some(_) => Need::Wait,
+        }
+    }
+
+    /// How many commands may be in flight, if each reply is as large as the largest recent one.
+    pub(super) fn max_in_flight(&self) -> usize {
+        let reply = self.largest_reply.unwrap_or(UNKNOWN_REPLY) + BYTES_PER_REPLY;
+        (REPLY_BUDGET.saturating_sub(self.stored_bytes) / reply) as usize
+    }
+
+    /// Numbers the commands of a new batch, unless they have numbers already. Returns the lowest
+    /// number, which stays awaited until the batch [ends](Session::release).
+    pub(super) fn begin_batch(&mut self, commands: &mut [UserCall]) -> Option<u64> {
+        let mut lowest = None;
+        for command in commands {
+            let sequence = match command.number {
+                Some(Number { sequence, .. }) => {
+                    self.awaited.remove(&sequence);
+                    sequence
+                }
+                None => {
+                    let (session, sequence) = (self.open?.id, self.next_sequence);
+                    command.number = Some(Number { session, sequence });
+                    self.next_sequence += 1;
+                    sequence
+                }
+            };
+            lowest = Some(sequence.min(lowest.unwrap_or(sequence)));
+        }
+        self.awaited.extend(lowest);
+        lowest
+    }
+
+    /// Records that a numbered command has returned to the queue.
+    pub(super) fn await_again(&mut self, number: Number) {
+        self.awaited.insert(number.sequence);
+    }
+
+    /// Ends the wait for a batch or a queued command.
+    pub(super) fn release(&mut self, sequence: u64) {
+        self.awaited.remove(&sequence);
+    }
+
+    /// Forgets the replies that the next request will acknowledge.
+    pub(super) fn forget_replies(&mut self) {
+        let seen = self.seen();
+        while let Some(oldest) = self.stored.first_entry().filter(|it| *it.key() < seen) {
+            self.stored_bytes -= oldest.remove();
+        }
+    }
+
+    /// Records that a command has failed, or was given up. Call this before its caller is told.
+    pub(super) fn on_failure(&mut self, command: &UserCall) {
+        if let Some(number) = command.number.filter(|_| command.may_have_run) {
+            self.fence = self.fence.max(number.sequence);
+        }
+    }
+
+    /// Records the sizes of the replies to a batch that ends with the command `last`.
+    pub(super) fn on_replies(&mut self, last: Number, sizes: &[u64], lives_until: Time) {
+        let bytes = sizes.iter().map(|size| size + BYTES_PER_REPLY).sum::<u64>();
+        *self.stored.entry(last.sequence).or_default() += bytes;
+        self.stored_bytes += bytes;
+        let largest = sizes.iter().copied().max();
+        self.largest_reply = largest.max(self.largest_reply.map(|earlier| earlier / 4));
+        if let Some(open) = self.open.as_mut().filter(|open| open.id == last.session) {
+            open.lives_until = open.lives_until.max(lives_until);
+        }
+    }
+
+    /// Records that the session with this ID has ended. It may have been replaced already.
+    pub(super) fn on_end(&mut self, id: u64) {
+        self.open.take_if(|open| open.id == id);
+    }
+}
