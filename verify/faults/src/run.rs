@@ -81,7 +81,7 @@ fn test(args: &Args, seed: u64) -> anyhow::Result<()> {
         })?,
     )?;
     let result = match &args.upgrade_from {
-        Some(_) => upgrade::all_nodes(&mut run),
+        Some(_) => upgrade::all_nodes(&mut run, args.roll_back),
         None => run.rounds(Duration::from_secs_f64(args.minutes * 60.0)),
     };
     let result = result.and_then(|()| run.final_checks());

@@ -161,7 +161,7 @@ fn catch_up(folder: &Path) -> Result<(), BoxError> {
     let (nodes, empty) = (free_addresses(2), tempfile::tempdir()?);
     let leader = Process::start("node", &nodes[..1], 1, folder, 64 * MIB);
     let learner = Process::start("join", &nodes, 2, empty.path(), 64 * MIB);
-    let (began, mut client) = (Instant::now(), client(&nodes, [1]));
+    let (began, client) = (Instant::now(), client(&nodes, [1]));
     let (id, address) = (NodeId(2), nodes[1].to_string());
     client.change_members(Change::AddLearner { id, address })?;
     let count: i64 = str::from_utf8(&client.call("the last note")?)?.parse()?;

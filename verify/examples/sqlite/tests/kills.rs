@@ -27,7 +27,7 @@ fn killing_nodes_neither_loses_nor_duplicates_notes() {
     // clients.
     let (sender, replies) = mpsc::sync_channel(CLIENTS);
     let clients = (0..CLIENTS).map(|name| {
-        let (mut client, sender) = (client(&nodes, 1..=3), sender.clone());
+        let (client, sender) = (client(&nodes, 1..=3), sender.clone());
         let add = move || {
             let mut added = Vec::new();
             while added.is_empty() || sender.send(()).is_ok() {

@@ -27,9 +27,13 @@ pub struct Args {
     /// The number of nodes: 3 to 7
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(3..=7))]
     pub(super) nodes: u8,
-    /// The number of clients: 1 to 64
-    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
-    pub(super) clients: u8,
+    /// The number of clients: 1 to 1000
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    pub(super) clients: u16,
+    /// The clients are threads that share one `KvClient` for the whole run, so their calls travel
+    /// in batches
+    #[arg(long)]
+    pub(super) shared: bool,
     /// Only these kinds of faults, with commas between them
     #[arg(long, value_name = "KIND", value_enum, value_delimiter = ',')]
     only: Vec<Kind>,
@@ -56,6 +60,9 @@ pub struct Args {
     /// takes
     #[arg(long, value_name = "PATH")]
     pub(super) upgrade_from: Option<PathBuf>,
+    /// After the upgrade, return to the older program node by node
+    #[arg(long, requires = "upgrade_from")]
+    pub(super) roll_back: bool,
     /// Where to keep the logs of a failed run
     #[arg(long, value_name = "DIR", default_value = "target/faults")]
     pub(super) logs: PathBuf,

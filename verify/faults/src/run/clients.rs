@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -21,23 +21,27 @@ use bytes::Bytes;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use fastrand::Rng;
 
+use super::arguments::Args;
 use super::cluster::CLUSTER;
 
-/// The number of keys of each round.
-const KEYS: u64 = 5;
+/// Each round has this many keys, or one for every two clients if that is more. The check would
+/// take too long with many concurrent operations on one key.
+const MIN_KEYS: u64 = 5;
 
 /// How long a client waits for an answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The longest pause between two operations of a client, in milliseconds.
-const LONGEST_PAUSE: u64 = 20;
+/// The longest pause between two operations of a client, in milliseconds for each key. The pauses
+/// thus keep a large number of clients from overloading the test's network.
+const PAUSE_PER_KEY: f64 = 0.4;
+const MIN_LONGEST_PAUSE: u64 = 20;
 
 /// The longest value that a client writes, in bytes.
 const LONGEST_VALUE: usize = 30_000;
 
 /// The base of the client IDs used for the reads at the end of the test. The history attributes the
 /// reads from node `n` to client `READERS + n`.
-const READERS: u64 = 1000;
+const READERS: u64 = 10_000;
 
 /// The client threads that generate the load. They stop when this value is dropped.
 pub struct Load {
@@ -49,6 +53,10 @@ pub struct Load {
 
 struct Shared {
     clock: Clock,
+    keys: u64,
+    /// The `KvClient` that all threads use, if they share one. The first thread connects it, because
+    /// a socket belongs to the network namespace of the thread that opens it.
+    common: Option<OnceLock<KvClient>>,
     round: Mutex<Arc<Round>>,
     counts: Mutex<Counts>,
     served: Mutex<Served>,
@@ -79,11 +87,13 @@ pub struct Counts {
 }
 
 impl Load {
-    /// Creates a load without clients.
-    pub fn new(servers: BTreeMap<NodeId, SocketAddr>) -> Load {
+    /// Creates a load whose clients have not started yet.
+    pub fn new(servers: BTreeMap<NodeId, SocketAddr>, args: &Args) -> Load {
         let round = Round::new(0, servers);
         let shared = Shared {
             clock: Clock::monotonic(),
+            keys: MIN_KEYS.max(u64::from(args.clients) / 2),
+            common: args.shared.then(OnceLock::new),
             round: Mutex::new(round.clone()),
             counts: Mutex::default(),
             served: Mutex::default(),
@@ -96,8 +106,17 @@ impl Load {
         }
     }
 
-    /// Starts the clients, each on one of the hosts.
-    pub fn start(&mut self, clients: u8, hosts: Vec<Namespace>, seed: u64) -> anyhow::Result<()> {
+    /// Starts the clients, each on one of the hosts. Clients that share a `KvClient` are all on the
+    /// first host.
+    pub fn start(
+        &mut self,
+        clients: u16,
+        mut hosts: Vec<Namespace>,
+        seed: u64,
+    ) -> anyhow::Result<()> {
+        if self.shared.common.is_some() {
+            hosts.truncate(1);
+        }
         let (stop, stopped) = crossbeam_channel::bounded(0);
         let hosts = Arc::new(hosts);
         for number in 1..=u64::from(clients) {
@@ -156,7 +175,7 @@ impl Load {
     /// If a read fails.
     pub fn read_all(&self, node: u8, server: (NodeId, SocketAddr)) -> anyhow::Result<()> {
         for round in &self.rounds {
-            for key in 0..KEYS {
+            for key in 0..self.shared.keys {
                 // Use a new client for each read. A client learns of the other nodes from its first
                 // reply, and might then read from them instead.
                 let kv = KvClient::connect(ClientConfig::new(CLUSTER, [server]))?;
@@ -216,6 +235,12 @@ impl Round {
             servers,
             history: Mutex::default(),
         })
+    }
+
+    fn connect(&self) -> KvClient {
+        let mut config = ClientConfig::new(CLUSTER, self.servers.clone());
+        config.timeout = TIMEOUT;
+        KvClient::connect(config).expect("the configuration is valid")
     }
 
     fn key(&self, number: u64) -> String {
@@ -327,20 +352,22 @@ impl Client {
             let kv = match &mut connection {
                 Some((number, kv)) if *number == round.number => kv,
                 other => {
-                    let mut config = ClientConfig::new(CLUSTER, round.servers.clone());
-                    config.timeout = TIMEOUT;
-                    let kv = KvClient::connect(config).expect("the configuration is valid");
+                    let kv = match &self.shared.common {
+                        Some(common) => common.get_or_init(|| round.connect()).clone(),
+                        None => round.connect(),
+                    };
                     self.seen.clear();
                     &mut other.insert((round.number, kv)).1
                 }
             };
-            let key = self.rng.u64(..KEYS);
+            let key = self.rng.u64(..self.shared.keys);
             let command = self.command(key, round.key(key));
             let reply = self.shared.run(&round, self.number, kv, &command);
             if let Ok(Reply::Value(value) | Reply::Mismatch(value)) = reply {
                 self.seen.insert(key, value);
             }
-            let pause = Duration::from_millis(self.rng.u64(1..=LONGEST_PAUSE));
+            let longest = MIN_LONGEST_PAUSE.max((self.shared.keys as f64 * PAUSE_PER_KEY) as u64);
+            let pause = Duration::from_millis(self.rng.u64(1..=longest));
             if stopped.recv_timeout(pause) == Err(RecvTimeoutError::Disconnected) {
                 break;
             }

@@ -112,7 +112,7 @@ impl Run {
         // the control host, whose links have no faults. Threads spawned later inherit the
         // namespace.
         cluster.connect(HostId::CONTROL)?.enter()?;
-        let mut load = Load::new(servers(cluster.running()));
+        let mut load = Load::new(servers(cluster.running()), args);
         load.start(args.clients, hosts, seed)?;
         Ok(Run {
             load,

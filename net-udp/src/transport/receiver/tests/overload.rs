@@ -82,6 +82,40 @@ fn messages_and_status_requests_overtake_the_backlog_but_fragmented_requests_do_
     assert_eq!(fake.answered(), Vec::from_iter(0..=MANY));
 }
 
+#[test]
+fn a_batch_counts_as_its_calls_and_is_dropped_like_a_small_request() {
+    let batch = |client: u64| {
+        let (sequence, command) = Default::default();
+        let ask = AnyAsk::Commands {
+            session: 1,
+            seen: 1,
+            commands: vec![codec::NumberedCommand { sequence, command }; MAX_IN_A_ROW],
+        };
+        let xid = 1;
+        let content = codec::request_content(&ClientRequest { client, xid, ask }, 0);
+        let fragment = Part::Piece(Fragment {
+            transfer: client,
+            number: 1,
+            total: content.len() as u32,
+            size: 5000,
+            index: 0,
+            bytes: &content,
+        });
+        let buffer = &mut [0; 6000];
+        (fragment.encode(buffer, CLUSTER, NO_NODE, NO_NODE).unwrap()).to_vec()
+    };
+    let (fake, transport, mut receiver) = overloaded((1..=5).map(batch).collect());
+    assert_eq!(
+        fake.answered(),
+        [1, 2],
+        "one directly, and one from the backlog"
+    );
+    let (outside, later) = (&mut Outside::caller(), Time::from_millis(5000));
+    transport.monitor().tick(outside, later);
+    assert!(receiver.turn(outside) && !receiver.overload.has_backlog());
+    assert_eq!(fake.answered(), [1, 2]);
+}
+
 /// The fake socket panics at a wait for a further datagram.
 #[test]
 fn a_backlog_is_served_in_order_without_copies_or_a_wait() {
