@@ -99,7 +99,7 @@ pub fn run(scratch: &Path) -> Result<()> {
     };
     let mut stores = vec![biglock::store(program)];
     match find_etcd() {
-        Ok(etcd) => stores.push(etcd),
+        Ok(etcd) => stores.extend(etcd),
         Err(why) => println!("Biglock is measured alone: {why}."),
     }
     allow_many_sockets();
@@ -143,13 +143,13 @@ fn in_turns(
 }
 
 #[cfg(feature = "etcd")]
-fn find_etcd() -> Result<Store> {
+fn find_etcd() -> Result<[Store; 2]> {
     let program = biglock_benches::failover::etcd::find();
-    Ok(etcd::store(program.ok_or("`etcd` is not in the PATH")?))
+    Ok(etcd::stores(program.ok_or("`etcd` is not in the PATH")?))
 }
 
 #[cfg(not(feature = "etcd"))]
-fn find_etcd() -> Result<Store> {
+fn find_etcd() -> Result<[Store; 2]> {
     Err("etcd needs `--features etcd`".into())
 }
 

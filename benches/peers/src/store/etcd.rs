@@ -1,6 +1,8 @@
 //! The etcd side of the comparison: etcd processes, and an async task for each client, which calls
 //! the leader over gRPC.
 
+mod tls;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,10 +14,10 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use self::tls::Tls;
 use super::Result;
 use super::calls::{Call, Request, Requests};
 use super::nodes::{self, Nodes, Site};
-use super::rows::Row;
 use super::turn::{Clients, Cluster, Store, View};
 use crate::REPLY_TIMEOUT;
 
@@ -28,39 +30,64 @@ const QUOTA: u64 = 8 << 30;
 const CLIENTS_PER_CONNECTION: usize = 64;
 const MIN_CONNECTIONS: usize = 2;
 
-pub(super) fn store(program: PathBuf) -> Store {
-    Store {
+/// etcd without TLS, and etcd with TLS.
+pub(super) fn stores(program: PathBuf) -> [Store; 2] {
+    let plain = Store {
         name: "etcd",
-        program,
+        program: program.clone(),
         clients: format!("Clients are tasks. Up to {CLIENTS_PER_CONNECTION} share a connection."),
-        start,
-    }
+        start: |program, site| start(program, site, false),
+    };
+    let note = if tls::has_http_flag(&program) {
+        ""
+    } else {
+        "\n    This release cannot give gRPC its own port, which slows etcd down."
+    };
+    let with_tls = Store {
+        name: "etcd TLS",
+        program,
+        clients: format!("The same, with TLS for clients and peers.{note}"),
+        start: |program, site| start(program, site, true),
+    };
+    [plain, with_tls]
 }
 
-/// Starts an etcd cluster. It never uses TLS, even for the workload in which Biglock authenticates
-/// its datagrams.
-fn start(program: &Path, site: &Site<'_>, _: Row) -> Result<Cluster> {
-    let ports = Ports::reserve(2 * nodes::COUNT)?;
-    let (peers, servers) = ports.addresses().split_at(nodes::COUNT);
-    let [peers, servers] = [peers, servers].map(|ports| site.network.addresses(ports));
+fn start(program: &Path, site: &Site<'_>, has_tls: bool) -> Result<Cluster> {
+    let ports = Ports::reserve(3 * nodes::COUNT)?;
+    let addresses = |nth: usize| {
+        let reserved = &ports.addresses()[nth * nodes::COUNT..][..nodes::COUNT];
+        site.network.addresses(reserved)
+    };
+    let [peers, servers, http] = [0, 1, 2].map(addresses);
+    let tls = has_tls.then(|| Tls::generate(site.scratch, &servers));
+    let tls = tls.transpose()?;
     let nodes = Nodes::start(site, ports, |node, data| {
         let mut command = node_command(program, node, &peers, servers[node], data);
         command.arg(format!("--quota-backend-bytes={QUOTA}"));
-        command
+        match &tls {
+            Some(tls) => tls.node_command(&command, http[node]),
+            None => command,
+        }
     })?;
-    let runtime = Runtime::new()?;
-    let clients = Box::new(Tasks { servers, runtime });
+    let clients = Box::new(Tasks {
+        servers,
+        tls,
+        runtime: Runtime::new()?,
+    });
     Ok(Cluster { clients, nodes })
 }
 
 struct Tasks {
     servers: Vec<SocketAddr>,
+    tls: Option<Tls>,
     runtime: Runtime,
 }
 
 impl Tasks {
     async fn connect(&self, node: usize) -> Result<Client> {
-        let connect = Client::connect([format!("http://{}", self.servers[node])], None);
+        // The client chooses the scheme `https` if the options include TLS.
+        let options = self.tls.as_ref().map(Tls::client_options);
+        let connect = Client::connect([self.servers[node].to_string()], options);
         Ok(timeout(REPLY_TIMEOUT, connect).await??)
     }
 }

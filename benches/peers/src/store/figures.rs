@@ -47,6 +47,12 @@ impl Figures {
         self.calls > 0 && self.errors == 0
     }
 
+    /// This store's throughput and p99 latency, each divided by that of `peer`.
+    pub(super) fn ratios_to(&self, peer: &Figures) -> [Option<f64>; 2] {
+        let rate = (peer.rate > 0.0).then(|| self.rate / peer.rate);
+        [rate, self.p99.zip(peer.p99).map(|(own, peer)| own / peer)]
+    }
+
     /// Combines several runs. Throughput and latency come from the run with the median throughput.
     /// Errors and new terms are summed over all runs, and memory is the highest peak.
     pub(super) fn of_turns(mut turns: Vec<Figures>) -> Figures {

@@ -13,11 +13,12 @@ use crate::NODES;
 
 fn table() -> Table {
     Table::new("load/bytes/clients", 18)
-        .text("store", 7)
+        .text("store", 8)
         .numbers(["per second", "median ms", "p99 ms"], 10)
         .numbers(["calls", "errors"], 7)
         .numbers(["new terms", "peak MB"], 10)
         .numbers(["ratio"], 6)
+        .numbers(["p99 ratio"], 9)
 }
 
 /// Prints Linux's limit on the size of a socket's receive buffer, because that limit affects the
@@ -57,6 +58,7 @@ pub(super) fn heading(
         println!("    {clients}");
     }
     println!("The nodes communicate {}.", network.description());
+    println!("The ratios are Biglock's throughput and p99, divided by those of the line's store.");
     println!("\nSTORE, {NODES} durable processes, linearizable reads; runs: {turns} of {time:?}");
     println!("{}", table().heading());
     Ok(())
@@ -64,11 +66,10 @@ pub(super) fn heading(
 
 pub(super) fn row(row: Row, stores: &[Store], figures: &[Figures]) {
     let millis = |nanos: Option<f64>| number(nanos.map(|nanos| nanos / 1e6), 2);
-    let peer = figures.get(1).filter(|peer| peer.rate > 0.0);
-    // The label and the ratio appear only on the first store's line; `mem::take` then empties them.
+    let biglock = &figures[0];
+    // The label appears only on the first store's line; `mem::take` then empties it.
     let mut label = row.to_string();
-    let mut over_peer = ratio(peer.map(|peer| figures[0].rate / peer.rate));
-    for (store, figures) in stores.iter().zip(figures) {
+    for (nth, (store, figures)) in stores.iter().zip(figures).enumerate() {
         let cells = [
             store.name.into(),
             number(figures.rate, 0),
@@ -78,8 +79,9 @@ pub(super) fn row(row: Row, stores: &[Store], figures: &[Figures]) {
             figures.errors.to_string(),
             figures.new_terms.to_string(),
             number(figures.memory.map(|bytes| bytes as f64 / 1e6), 0),
-            std::mem::take(&mut over_peer),
         ];
+        let ratios = (nth > 0).then(|| biglock.ratios_to(figures).map(ratio));
+        let cells = cells.into_iter().chain(ratios.into_iter().flatten());
         println!("{}", table().row(&std::mem::take(&mut label), cells));
         if let Some(why) = &figures.one_error {
             println!("    one of the errors: {why}");

@@ -106,3 +106,15 @@ fn errors_terms_and_peak_memory_cover_all_runs() {
     assert_eq!(all.rate, 2.0);
     assert_eq!((all.errors, all.new_terms, all.memory), (7, 7, Some(7)));
 }
+
+#[test]
+fn a_ratio_needs_a_figure_of_both_stores() {
+    let figures = |rate, p99| Figures {
+        rate,
+        p99,
+        ..Figures::default()
+    };
+    let own = figures(6.0, Some(1.0));
+    let ratios = [figures(2.0, Some(4.0)), figures(0.0, None)].map(|peer| own.ratios_to(&peer));
+    assert_eq!(ratios, [[Some(3.0), Some(0.25)], [None, None]]);
+}

@@ -23,7 +23,7 @@ pub(super) struct Store {
     pub(super) program: PathBuf,
     /// A sentence that describes this store's clients, printed above the table.
     pub(super) clients: String,
-    pub(super) start: fn(program: &Path, &Site<'_>, Row) -> Result<Cluster>,
+    pub(super) start: fn(program: &Path, &Site<'_>) -> Result<Cluster>,
 }
 
 pub(super) struct Cluster {
@@ -50,7 +50,7 @@ pub(super) struct View {
 pub(super) fn measure(store: &Store, row: Row, time: Duration, site: &Site<'_>) -> Result<Figures> {
     // Flush the previous run's dirty pages, so that their writeback does not slow down this run.
     rustix::fs::sync();
-    let mut cluster = (store.start)(&store.program, site, row)?;
+    let mut cluster = (store.start)(&store.program, site)?;
     if row.operation == Operation::Get {
         cluster.fill(row)?;
     }
