@@ -12,6 +12,7 @@ mod program;
 mod report;
 mod rows;
 mod shares;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod turn;
@@ -39,7 +40,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 #[derive(Parser)]
 #[command(bin_name = "cargo bench --bench store --")]
 struct Arguments {
-    /// OPERATION[/BYTES[/CLIENTS]], such as `get` or `put/256/16` [default: all]
+    /// [separate/]OPERATION[/BYTES[/CALLERS]], such as `get` or `put/256/16` [default: all]
     rows: Vec<String>,
     /// The `biglock` binary to measure [default: a release build of this checkout]
     #[arg(long, value_name = "FILE")]
@@ -157,7 +158,7 @@ fn find_etcd() -> Result<[Store; 2]> {
 /// ignored here, because the clients report an error if they cannot open their sockets.
 fn allow_many_sockets() {
     let mut limit = getrlimit(Resource::Nofile);
-    let wanted = limit.maximum.unwrap_or(u64::MAX).min(10_000);
+    let wanted = limit.maximum.unwrap_or(u64::MAX).min(20_000);
     limit.current = limit.current.map(|current| current.max(wanted));
     let _ = setrlimit(Resource::Nofile, limit);
 }

@@ -1,4 +1,4 @@
-//! The etcd side of the comparison: etcd processes, and an async task for each client, which calls
+//! The etcd side of the comparison: etcd processes, and an async task for each caller, which calls
 //! the leader over gRPC.
 
 mod tls;
@@ -11,13 +11,14 @@ use biglock_benches::failover::etcd::node_command;
 use biglock_launcher::Ports;
 use etcd_client::{Client, KvClient};
 use tokio::runtime::Runtime;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::tls::Tls;
 use super::Result;
 use super::calls::{Call, Request, Requests};
 use super::nodes::{self, Nodes, Site};
+use super::rows::{Row, Sharing};
+use super::tasks::{self, Caller};
 use super::turn::{Clients, Cluster, Store, View};
 use crate::REPLY_TIMEOUT;
 
@@ -25,9 +26,9 @@ use crate::REPLY_TIMEOUT;
 /// would exceed the default quota.
 const QUOTA: u64 = 8 << 30;
 
-/// How many clients share a gRPC connection. Sharing saves system calls, but a single task reads
-/// all replies on a connection, and would become a bottleneck with too many clients.
-const CLIENTS_PER_CONNECTION: usize = 64;
+/// How many callers share a gRPC connection. Sharing saves system calls, but a single task reads
+/// all replies on a connection, and would become a bottleneck with too many callers.
+const CALLERS_PER_CONNECTION: usize = 64;
 const MIN_CONNECTIONS: usize = 2;
 
 /// etcd without TLS, and etcd with TLS.
@@ -35,7 +36,10 @@ pub(super) fn stores(program: PathBuf) -> [Store; 2] {
     let plain = Store {
         name: "etcd",
         program: program.clone(),
-        clients: format!("Clients are tasks. Up to {CLIENTS_PER_CONNECTION} share a connection."),
+        clients: format!(
+            "Callers are tasks, up to {CALLERS_PER_CONNECTION} per connection. In `separate` rows, \
+             each has its own connection."
+        ),
         start: |program, site| start(program, site, false),
     };
     let note = if tls::has_http_flag(&program) {
@@ -107,39 +111,38 @@ impl Clients for Tasks {
         })
     }
 
-    fn run(&self, count: usize, leader: usize, requests: Arc<Requests>) -> Result<Vec<Call>> {
+    fn run(&self, row: Row, leader: usize, requests: Arc<Requests>) -> Result<Vec<Call>> {
+        let count = match row.sharing {
+            Sharing::Shared => (row.callers.div_ceil(CALLERS_PER_CONNECTION)).max(MIN_CONNECTIONS),
+            Sharing::Separate => row.callers,
+        };
         self.runtime.block_on(async {
             let mut connections = Vec::new();
-            for _ in 0..count.div_ceil(CLIENTS_PER_CONNECTION).max(MIN_CONNECTIONS) {
-                connections.push(self.connect(leader).await?);
+            for _ in 0..count {
+                // A client connects at its first call. Thousands of TLS handshakes would outlast
+                // the warm-up, so make that call before the clock starts.
+                let mut connection = self.connect(leader).await?;
+                timeout(REPLY_TIMEOUT, connection.status()).await??;
+                connections.push(connection);
             }
-            let mut tasks = JoinSet::new();
-            for connection in connections.iter().cycle().take(count) {
-                tasks.spawn(run_client(connection.kv_client(), requests.clone()));
-            }
-            Ok(tasks.join_all().await.into_iter().flatten().collect())
+            let callers = connections.iter().cycle().take(row.callers);
+            Ok(tasks::run(callers.map(Client::kv_client), requests).await)
         })
     }
 }
 
-async fn run_client(mut client: KvClient, requests: Arc<Requests>) -> Vec<Call> {
-    let mut calls = Vec::new();
-    while let Some((request, begin)) = requests.next() {
-        calls.push(requests.finish(begin, call(&mut client, request).await));
-    }
-    calls
-}
-
-async fn call(client: &mut KvClient, request: Request) -> Result<Option<usize>> {
-    match request {
-        Request::Put(key, value) => {
-            timeout(REPLY_TIMEOUT, client.put(key, value, None)).await??;
-            Ok(None)
-        }
-        // Without options, a read is linearizable.
-        Request::Get(key) => {
-            let reply = timeout(REPLY_TIMEOUT, client.get(key, None)).await??;
-            Ok(reply.kvs().first().map(|pair| pair.value().len()))
+impl Caller for KvClient {
+    async fn call(&mut self, request: Request) -> Result<Option<usize>> {
+        match request {
+            Request::Put(key, value) => {
+                timeout(REPLY_TIMEOUT, self.put(key, value, None)).await??;
+                Ok(None)
+            }
+            // Without options, a read is linearizable.
+            Request::Get(key) => {
+                let reply = timeout(REPLY_TIMEOUT, self.get(key, None)).await??;
+                Ok(reply.kvs().first().map(|pair| pair.value().len()))
+            }
         }
     }
 }

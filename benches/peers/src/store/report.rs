@@ -12,7 +12,7 @@ use super::{Result, program};
 use crate::NODES;
 
 fn table() -> Table {
-    Table::new("load/bytes/clients", 18)
+    Table::new("load/bytes/callers", 24)
         .text("store", 8)
         .numbers(["per second", "median ms", "p99 ms"], 10)
         .numbers(["calls", "errors"], 7)

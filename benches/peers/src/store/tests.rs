@@ -1,6 +1,7 @@
 //! The parts of the measurement that need no cluster.
 
 use super::calls::{Call, Request, Requests};
+use super::rows::Sharing::{Separate, Shared};
 use super::*;
 
 fn long_reads() -> Row {
@@ -10,10 +11,21 @@ fn long_reads() -> Row {
 #[test]
 fn a_filter_selects_by_whole_parts() {
     let count = |filter: &str| rows::select(&[filter.into()]).ok().map(|rows| rows.len());
-    assert_eq!(rows::select(&[]).unwrap().len(), 14);
+    assert_eq!(rows::select(&[]).unwrap().len(), 18);
     assert_eq!(count("put/100000/8"), Some(1));
     let counts = ["get", "put/100000/", "put/256/1", "put/2"].map(count);
     assert_eq!(counts, [Some(5), Some(2), Some(1), None]);
+}
+
+#[test]
+fn only_rows_named_separate_have_a_client_for_each_caller() {
+    let select = |filter: &str| {
+        let rows = rows::select(&[filter.into()]).unwrap();
+        Vec::from_iter(rows.iter().map(|row| (row.sharing, row.callers)))
+    };
+    assert_eq!(select("put/256/256"), [(Shared, 256)]);
+    let separate = select("separate/put/256");
+    assert_eq!(separate, [(Separate, 256), (Separate, 5000)]);
 }
 
 #[test]

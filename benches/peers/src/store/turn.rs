@@ -11,12 +11,12 @@ use super::Result;
 use super::calls::{Call, Requests};
 use super::figures::Figures;
 use super::nodes::{self, Nodes, Site};
-use super::rows::{Operation, Row};
+use super::rows::{Operation, Row, Sharing};
 
 /// The timeout for electing a leader, and for writing all keys before a read workload.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
-const FILLING_CLIENTS: usize = 32;
+const FILLING_CALLERS: usize = 32;
 
 pub(super) struct Store {
     pub(super) name: &'static str,
@@ -36,8 +36,8 @@ pub(super) trait Clients {
     /// Queries a node's term and role. Fails if the node knows no leader.
     fn view(&self, node: usize) -> Result<View>;
 
-    /// Runs `count` clients, each making one call at a time, until `requests` is exhausted.
-    fn run(&self, count: usize, leader: usize, requests: Arc<Requests>) -> Result<Vec<Call>>;
+    /// Runs the callers of `row`, each making one call at a time, until `requests` is exhausted.
+    fn run(&self, row: Row, leader: usize, requests: Arc<Requests>) -> Result<Vec<Call>>;
 }
 
 pub(super) struct View {
@@ -46,7 +46,7 @@ pub(super) struct View {
 }
 
 /// Starts a cluster and measures the workload `row` for `time`. A warm-up of `time / 4` comes
-/// first, in which the clients open their connections and sessions.
+/// first, in which Biglock's clients find the leader and open their sessions.
 pub(super) fn measure(store: &Store, row: Row, time: Duration, site: &Site<'_>) -> Result<Figures> {
     // Flush the previous run's dirty pages, so that their writeback does not slow down this run.
     rustix::fs::sync();
@@ -57,7 +57,7 @@ pub(super) fn measure(store: &Store, row: Row, time: Duration, site: &Site<'_>) 
     let leader = cluster.await_leader()?;
     let measured = time / 4..time / 4 + time;
     let requests = Arc::new(Requests::of(row, measured.end));
-    let calls = cluster.clients.run(row.clients, leader.node, requests)?;
+    let calls = cluster.clients.run(row, leader.node, requests)?;
     Ok(Figures {
         new_terms: cluster.await_leader()?.term - leader.term,
         memory: cluster.nodes.peak_memory(),
@@ -66,10 +66,11 @@ pub(super) fn measure(store: &Store, row: Row, time: Duration, site: &Site<'_>) 
 }
 
 impl Cluster {
-    fn fill(&mut self, row: Row) -> Result<()> {
+    fn fill(&mut self, mut row: Row) -> Result<()> {
+        (row.callers, row.sharing) = (FILLING_CALLERS, Sharing::Shared);
         let leader = self.await_leader()?;
         let requests = Arc::new(Requests::filling(row, SETUP_TIMEOUT));
-        let calls = self.clients.run(FILLING_CLIENTS, leader.node, requests)?;
+        let calls = self.clients.run(row, leader.node, requests)?;
         let late = (calls.len() < row.keys).then_some("it takes too long");
         match calls.iter().find_map(|call| call.error.as_deref()).or(late) {
             Some(why) => Err(format!("cannot write the keys: {why}").into()),
