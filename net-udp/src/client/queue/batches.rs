@@ -106,9 +106,11 @@ impl ClientLockState {
         }
 
         let takes_batches = self.lanes.knowledge.takes_batches();
+        let mean_size = line.calls.bytes() / line.calls.len();
+        let batch_limit = pace.batch_limit(line.in_flight + line.calls.len(), mean_size);
         let cannot_grow = counted.is_large
             || takes_batches == Some(false)
-            || line.calls.len() >= pace.batch_limit
+            || line.calls.len() >= batch_limit
             || line.calls.bytes() >= MAX_BATCH_BYTES;
         let due = if requests == 0 || cannot_grow {
             Time::ZERO
@@ -119,7 +121,7 @@ impl ClientLockState {
             not_before: due.max(self.lanes.available_from()),
             line: counted,
             max_calls: match takes_batches {
-                Some(true) => room.min(pace.batch_limit),
+                Some(true) => room.min(batch_limit),
                 _ => 1,
             },
             need,
@@ -274,7 +276,11 @@ impl ClientLockState {
         }
 
         let longest = batch.calls.iter().map(|call| call.timeout).max();
+        let node = self.lanes.knowledge.first_node;
         let pace = self.pace_mut(batch.kind());
+        if report.answered > 0 {
+            pace.on_answer(node, took);
+        }
         // A request that had little time to begin with says nothing about the latency.
         if !batch.line.is_large && (report.answered > 0 || took >= timeout / 2) {
             pace.on_latency(took, batch.in_flight, longest.unwrap_or(timeout));

@@ -4,18 +4,31 @@
 //! request's reply, and shares the next request with the calls that have gathered meanwhile. With
 //! a high round-trip time, a lost datagram or a slow query, that wait would be long. So a request
 //! holds back later calls only for a short *gap*, after which they take another lane.
+//!
+//! A batch that needs fragments costs further round trips for its lane's handshake, slow start and
+//! pacing. So if the node is distant, the calls are spread over all lanes before any batch grows
+//! beyond one datagram.
 
 use std::time::Duration;
 
-use biglock::Time;
+use biglock::{NodeId, Time};
 
-use crate::codec::{BYTES_PER_CALL, MAX_BATCH_BYTES, MAX_BATCH_CALLS, MAX_BATCHED_CALL};
+use super::MAX_LANES_PER_LINE;
+use crate::codec::{
+    BYTES_PER_CALL, MAX_BATCH_BYTES, MAX_BATCH_CALLS, MAX_BATCHED_CALL, SAFE_DATAGRAM,
+};
 
 /// The gap is `mean latency / GAPS_PER_LATENCY`, within these bounds. The divisor is below the
 /// number of lanes, so that evenly spaced batches never run out of lanes.
 const GAPS_PER_LATENCY: u32 = 28;
 const MIN_GAP: Duration = Duration::from_millis(1);
 const MAX_GAP: Duration = Duration::from_millis(10);
+
+/// A node is distant if no request to it has had a lower latency than this.
+const DISTANT: Duration = Duration::from_millis(5);
+
+/// The bytes of calls or results that fit into one datagram, besides its headers and its MAC.
+const DATAGRAM_ROOM: usize = SAFE_DATAGRAM - 128;
 
 /// The bounds of the window, which is the number of small calls that may be in flight.
 const MIN_WINDOW: usize = 32;
@@ -35,9 +48,13 @@ pub(super) struct Pace {
     /// When the latest request with small calls began.
     pub(super) last_sent: Time,
     mean_latency: Duration,
+    /// The node that has answered last, and its lowest latency.
+    fastest: Option<(NodeId, Duration)>,
     pub(super) window: usize,
     /// The number of calls whose results are expected to fit into one reply.
-    pub(super) batch_limit: usize,
+    batch_limit: usize,
+    /// The mean size of the latest small results, with their overhead in a batch.
+    result_size: usize,
     /// Rises with each large result and falls with each small one, from 0 to `2 × LARGE_LEAD`.
     large_lead: usize,
 }
@@ -47,8 +64,10 @@ impl Default for Pace {
         Pace {
             last_sent: Time::ZERO,
             mean_latency: Duration::ZERO,
+            fastest: None,
             window: MIN_WINDOW,
             batch_limit: MAX_BATCH_CALLS,
+            result_size: BYTES_PER_CALL,
             large_lead: 0,
         }
     }
@@ -58,6 +77,23 @@ impl Pace {
     /// When queued calls stop waiting for the requests in flight.
     pub(super) fn gap_end(&self) -> Time {
         self.last_sent + (self.mean_latency / GAPS_PER_LATENCY).clamp(MIN_GAP, MAX_GAP)
+    }
+
+    /// The maximum number of calls in the next batch. `calls` counts those in flight and in the
+    /// queue, and `call_size` is the mean size of the queued ones.
+    pub(super) fn batch_limit(&self, calls: usize, call_size: usize) -> usize {
+        if self.fastest.is_none_or(|(_, latency)| latency < DISTANT) {
+            return self.batch_limit;
+        }
+        let in_datagram = DATAGRAM_ROOM / call_size.max(self.result_size);
+        let per_lane = calls.min(self.window).div_ceil(MAX_LANES_PER_LINE);
+        self.batch_limit.min(in_datagram.max(per_lane))
+    }
+
+    /// Records that `node` has answered a request, which `took` this long.
+    pub(super) fn on_answer(&mut self, node: NodeId, took: Duration) {
+        let earlier = self.fastest.filter(|(earlier, _)| *earlier == node);
+        self.fastest = Some((node, earlier.map_or(took, |(_, it)| it.min(took))));
     }
 
     /// Whether the next result is probably too large for a batch.
@@ -90,7 +126,8 @@ impl Pace {
         } else {
             self.batch_limit.max(sent + sent / 4 + 1)
         };
-        let fitting = MAX_BATCH_BYTES / (bytes / count.max(1) + BYTES_PER_CALL);
+        self.result_size = bytes / count.max(1) + BYTES_PER_CALL;
+        let fitting = MAX_BATCH_BYTES / self.result_size;
         self.batch_limit = limit.min(fitting).clamp(1, MAX_BATCH_CALLS);
     }
 }
