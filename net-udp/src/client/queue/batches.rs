@@ -255,7 +255,9 @@ impl ClientLockState {
         if let Some(lowest) = batch.lowest {
             self.session.release(lowest);
         }
-        for call in report.resend {
+        for mut call in report.resend {
+            // A command that was never sent can still be cancelled, or move to a new session.
+            call.number.take_if(|_| !call.may_have_run);
             if let Some(number) = call.number {
                 self.session.await_again(number);
             }
