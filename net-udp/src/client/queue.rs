@@ -89,6 +89,8 @@ struct Line {
     /// The number of requests in flight, and of the calls in them.
     requests: usize,
     in_flight: usize,
+    /// Counts the calls in the requests that have ended. It may wrap around.
+    returned: usize,
 }
 
 /// What a critical section leaves for its thread to do without the lock. Waking a caller and
@@ -147,6 +149,7 @@ impl ClientLockState {
             admission: Admission::INITIAL,
             requests: 0,
             in_flight: 0,
+            returned: 0,
         };
         ClientLockState {
             now: Time::ZERO,

@@ -28,6 +28,8 @@ pub(crate) struct Batch {
     count: usize,
     /// The number of that line's calls in flight when the batch left, including its own.
     in_flight: usize,
+    /// That line's count of returned calls when the batch left.
+    returned_before: usize,
     /// The lowest sequence number of the commands.
     lowest: Option<u64>,
     taken: Time,
@@ -197,6 +199,7 @@ impl ClientLockState {
             line: plan.line,
             count: calls.len(),
             in_flight: line.in_flight,
+            returned_before: line.returned,
             lowest: None,
             taken: now,
             oldest: (calls[0].timeout, calls[0].deadline),
@@ -236,6 +239,7 @@ impl ClientLockState {
         let line = self.line_mut(batch.line);
         line.requests -= 1;
         line.in_flight -= batch.count;
+        line.returned = line.returned.wrapping_add(batch.count);
         match report.lane.is_some() {
             true => self.learn(batch, &report),
             false => self.lanes.on_open_failure(self.now),
@@ -278,6 +282,8 @@ impl ClientLockState {
         }
 
         let longest = batch.calls.iter().map(|call| call.timeout).max();
+        // The latency of a request says nothing about the calls that it has overtaken.
+        let returned = (self.line(batch.line).returned).wrapping_sub(batch.returned_before);
         let node = self.lanes.knowledge.first_node;
         let pace = self.pace_mut(batch.kind());
         if report.answered > 0 {
@@ -285,7 +291,11 @@ impl ClientLockState {
         }
         // A request that had little time to begin with says nothing about the latency.
         if !batch.line.is_large && (report.answered > 0 || took >= timeout / 2) {
-            pace.on_latency(took, batch.in_flight, longest.unwrap_or(timeout));
+            pace.on_latency(
+                took,
+                batch.in_flight.min(returned),
+                longest.unwrap_or(timeout),
+            );
         }
         if report.answered > 0 {
             pace.on_results(report.sent, report.answered, &report.sizes);
