@@ -9,8 +9,8 @@ use binding::Binding;
 use servers::Servers;
 
 /// What all lanes of a client know. A lane works on its own copy during a request, and publishes
-/// that copy afterwards if it has changed. The latest copy wins, because an outdated address or
-/// leader only costs a retry. The exception is the binding, which never changes once it is made.
+/// that copy afterwards if it has changed. Where two copies differ, the later one wins, because an
+/// outdated address or leader only costs a retry. The binding never changes once it is made.
 pub(crate) struct Knowledge {
     pub(super) servers: Servers,
     /// The node that the next request tries first.

@@ -41,7 +41,7 @@ use system::{ClientSystem, is_of_another_machine};
 pub(crate) struct Lane {
     state: ClientState,
     io: Io,
-    /// The shared knowledge that `state` was last copied from, or was published as.
+    /// The shared knowledge that `state` was last copied from.
     pub(super) knowledge: Arc<Knowledge>,
     /// When the file with the authentication keys was last reloaded.
     keys_read: Time,
@@ -101,19 +101,19 @@ impl Lane {
             Some(lane) => lane,
             None => Lane::open(&shared.config, &shared.system)?,
         };
-        lane.adopt(loan.knowledge);
+        if !Arc::ptr_eq(&lane.knowledge, &loan.knowledge) {
+            lane.copy_from(loan.knowledge);
+        }
         lane.state.timers = loan.timers;
         Ok(lane)
     }
 
-    fn adopt(&mut self, knowledge: Arc<Knowledge>) {
-        if !Arc::ptr_eq(&self.knowledge, &knowledge) {
-            let state = &mut self.state;
-            state.servers = knowledge.servers.clone();
-            (state.first_node, state.binding) = (knowledge.first_node, knowledge.binding);
-            self.io.names.apply(&mut state.servers);
-            self.knowledge = knowledge;
-        }
+    fn copy_from(&mut self, knowledge: Arc<Knowledge>) {
+        let state = &mut self.state;
+        state.servers = knowledge.servers.clone();
+        (state.first_node, state.binding) = (knowledge.first_node, knowledge.binding);
+        self.io.names.apply(&mut state.servers);
+        self.knowledge = knowledge;
     }
 
     /// Sends a request, and retries until a final reply arrives or the last caller's time is up.
@@ -136,6 +136,7 @@ impl Lane {
             state.binding.choose(ClusterTag::UNKNOWN);
             io.names.await_most(shared, outside, servers, until);
         }
+        let usual_node = state.first_node;
         state.choose_first_node(target, known);
         let request = state.next_request(ask);
         let writes = request.writes();
@@ -143,7 +144,10 @@ impl Lane {
         let mut end = io.run(shared, outside, &mut call);
         while let End::TimedOut = end {
             io.names.hurry();
-            if !callers.continue_after(shared, outside, &call.timeout_error()) {
+            // A command that fails unsent must stay unsent, so its request cannot continue.
+            if !call.has_been_sent()
+                || !callers.continue_after(shared, outside, &call.timeout_error())
+            {
                 break;
             }
             call.extend(callers.deadline());
@@ -151,6 +155,10 @@ impl Lane {
         }
         let result = call.finish(io.now(), end);
         io.socket.flush(&mut state.outbox);
+        // A request for one particular node must not draw the other requests to that node.
+        if target.only().is_some() && state.servers.knows(usual_node) {
+            state.first_node = usual_node;
+        }
         match self.publish(shared, outside) {
             Some(stranger) => {
                 let heard = LastResponse::OtherCluster(stranger);
@@ -170,18 +178,20 @@ impl Lane {
         {
             return None;
         }
-        self.knowledge = Arc::new(state.knowledge());
+        let (mut news, own) = (state.knowledge(), state.binding.bound_tag());
         let winner = shared.enter(outside, "share knowledge", |state| {
             let current = &mut state.lanes.knowledge;
-            if current.may_become(&self.knowledge) {
-                *current = self.knowledge.clone();
+            if current.may_become(&news) {
+                if !Arc::ptr_eq(current, known) {
+                    news.servers.fill_gaps_from(&current.servers);
+                }
+                *current = Arc::new(news);
             }
             current.clone()
         });
-        let own = self.knowledge.binding.bound_tag();
         let is_stranger = own.is_some() && own != winner.binding.bound_tag();
         let source = self.state.servers.source().filter(|_| is_stranger);
-        self.adopt(winner);
+        self.copy_from(winner);
         source
     }
 

@@ -4,7 +4,7 @@
 //! It collects such work in [`Effects`], which `Shared::enter` performs after releasing the lock.
 //!
 //! Calls wait in four *lines*: commands and reads, each small or large. A request carries calls of
-//! one line, and each line has its own lanes, so a large value never holds up a small call.
+//! one line, and each line has its own lanes, so no small call queues behind a large value.
 
 mod admission;
 pub(super) mod batches;
@@ -54,12 +54,20 @@ pub struct ClientLockState {
     lines: [Line; 4],
     paces: [Pace; 2],
     next_id: u64,
+    /// When a batch last got a reply, and what the latest batch since then heard before it timed
+    /// out.
+    last_answer: Option<Time>,
+    last_heard: LastResponse,
     session: Session,
     pub(super) lanes: Lanes,
     pub(super) host_table: HostTable,
     pub(super) workers: Workers,
     pub(super) phase: Phase,
     closers: Vec<Closer>,
+    /// Set if detached calls were given up while the client was closing.
+    given_up: Option<ClientError>,
+    /// Whether the log has reported a call that was refused without anybody seeing the error.
+    pub(super) has_reported_refusal: bool,
     effects: Effects,
 }
 
@@ -114,6 +122,8 @@ pub(super) struct Closing {
     pub(super) loan: Loan,
     /// How long to wait for the cluster's reply. `None` if nobody has called `close`.
     pub(super) timeout: Option<Duration>,
+    /// The error for `close` if calls were given up, because the cluster does not answer.
+    pub(super) given_up: Option<ClientError>,
 }
 
 impl LineId {
@@ -158,12 +168,16 @@ impl ClientLockState {
             lines: std::array::from_fn(line),
             paces: Default::default(),
             next_id: 0,
+            last_answer: None,
+            last_heard: LastResponse::Nothing,
             session: Session::new(Rng::with_seed(lane.id()).u64(1..MAX_FIRST_SEQUENCE)),
             lanes: Lanes::new(lane),
             host_table: HostTable::new(config.host_names(None)),
             workers: Workers::default(),
             phase: Phase::Open,
             closers: Vec::new(),
+            given_up: None,
+            has_reported_refusal: false,
             effects: Effects::default(),
         }
     }
@@ -241,16 +255,38 @@ impl ClientLockState {
     pub(super) fn expire(&mut self) {
         for index in 0..self.lines.len() {
             while let Some(call) = self.lines[index].calls.pop_expired(self.now) {
-                let heard = match call.may_have_run {
-                    true => LastResponse::Undecided(self.lanes.knowledge.first_node),
-                    false => LastResponse::NotSent,
-                };
-                self.fail_queued(call, heard);
+                self.fail_queued(call);
             }
         }
     }
 
-    fn fail_queued(&mut self, call: UserCall, heard: LastResponse) {
+    /// Handles a whole timeout in which no batch got a reply. Each detached call would wait for a
+    /// timeout of its own, which could keep a closing client for hours, so these calls fail now.
+    fn on_outage(&mut self) {
+        if self.phase != Phase::Draining {
+            return;
+        }
+        let lines = self.lines.iter_mut();
+        if let Some(timeout) = lines
+            .filter_map(|it| it.calls.expire_detached(self.now))
+            .max()
+        {
+            self.given_up = Some(ClientError::TimedOut {
+                timeout,
+                heard: self.last_heard,
+                may_have_run: false,
+            });
+        }
+    }
+
+    fn fail_queued(&mut self, call: UserCall) {
+        // A caller must learn of another cluster, because only a new client can use that one.
+        let is_elsewhere = matches!(self.last_heard, LastResponse::OtherCluster(_));
+        let heard = if call.may_have_run || is_elsewhere {
+            self.last_heard
+        } else {
+            LastResponse::NotSent
+        };
         if let Some(number) = call.number {
             self.session.on_failure(&call);
             self.session.release(number.sequence);
@@ -315,6 +351,7 @@ impl ClientLockState {
             Closing {
                 session: self.session.open.take().map(|open| open.id),
                 loan: self.lanes.lend(),
+                given_up: self.given_up.take(),
                 timeout: self.closers.iter().map(|closer| closer.timeout).max(),
             }
         })

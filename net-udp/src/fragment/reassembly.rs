@@ -2,7 +2,8 @@
 //!
 //! Memory is allocated as fragments arrive, never up front for the total size that a fragment
 //! announces. All senders share one memory limit. If incomplete transfers used it up, none of them
-//! could finish, so the last [`MAX_CONTENT`] bytes are reserved for the oldest one.
+//! could finish, so the last [`MAX_CONTENT`] bytes are reserved for the oldest one. Small
+//! transfers, such as a client's batches, may use the part of that reserve which is not needed.
 
 use std::cmp::Ordering;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -21,6 +22,11 @@ const MAX_SOURCES: usize = 1024;
 
 /// The bookkeeping overhead that is charged for each out-of-order fragment, in bytes.
 const BOOKKEEPING: usize = 64;
+
+/// A transfer of up to `SMALL` bytes finishes quickly. Larger ones leave `FOR_SMALL` bytes free, so
+/// that they do not hold it up.
+const SMALL: u32 = 64 << 10;
+const FOR_SMALL: usize = 1 << 20;
 
 /// A transfer is forgotten after this time without a fragment.
 const IDLE: Duration = Duration::from_secs(5);
@@ -167,10 +173,14 @@ impl Reassembler {
             _ => (0, 0),
         };
         let free = self.limit.saturating_sub(self.held);
-        let rest = (arrival.total as usize).saturating_sub(capacity);
-        growth + apart == 0
-            || growth + apart + MAX_CONTENT <= free
-            || rest + apart <= free && self.first() == Some(from)
+        if growth + apart == 0 || growth + apart + MAX_CONTENT + FOR_SMALL <= free {
+            return true;
+        }
+        match self.oldest() {
+            Some((oldest, _)) if oldest == from => arrival.unallocated() + apart <= free,
+            Some((_, it)) => arrival.total <= SMALL && growth + apart + it.unallocated() <= free,
+            None => false,
+        }
     }
 
     /// Begins a transfer, which replaces the sender's previous one even if that is incomplete.
@@ -199,11 +209,11 @@ impl Reassembler {
         Some(())
     }
 
-    /// The sender of the oldest incomplete transfer.
-    fn first(&self) -> Option<Source> {
+    /// The oldest incomplete transfer, and its sender.
+    fn oldest(&self) -> Option<(Source, &Incoming)> {
         let incomplete = self.from.iter().filter(|(_, arrival)| !arrival.complete);
-        let first = incomplete.min_by_key(|(_, arrival)| arrival.copy);
-        first.map(|(source, _)| *source)
+        let oldest = incomplete.min_by_key(|(_, arrival)| arrival.copy);
+        oldest.map(|(source, arrival)| (*source, arrival))
     }
 
     /// Forgets transfers without a recent fragment.
@@ -279,6 +289,11 @@ impl Incoming {
             capacity if length <= capacity => capacity,
             capacity => (2 * capacity).min(self.total as usize).max(length),
         }
+    }
+
+    /// The memory that `content` still needs to hold the whole transfer.
+    fn unallocated(&self) -> usize {
+        (self.total as usize).saturating_sub(self.content.capacity())
     }
 
     fn memory(&self) -> usize {

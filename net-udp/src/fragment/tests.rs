@@ -438,6 +438,10 @@ fn memory_depends_on_what_arrived_and_is_limited() {
                 complete |= whole.is_some();
                 assert!(reassembler.held() <= most);
             }
+            // They never keep out a small transfer, such as a client's batch.
+            let mut small = fragment(index.into(), 0, &bytes);
+            (small.total, small.size) = (bytes.len() as u32, bytes.len() as u16);
+            assert!(reassembler.add(now, source(100), &small).unwrap().is_some());
         }
     });
     // The counter sees the old and the new buffer of a message that grows.

@@ -39,6 +39,9 @@ fn clients_and_their_futures_can_be_shared_and_moved() {
     is_shareable::<KvClient>();
     is_shareable::<TypedClient<std::rc::Rc<()>>>();
 
+    fn is_future<T: Future + Send + Sync + Unpin + 'static>() {}
+    is_future::<ClientFuture<std::rc::Rc<()>>>();
+
     let cluster = Cluster::start(1);
     let put = cluster.client().put_async("a", "1");
     let awaits = thread::Builder::new().spawn(|| block_on(put));
@@ -176,6 +179,16 @@ fn close_waits_for_calls_that_nobody_awaits_and_refuses_later_ones() {
         assert!(matches!(error, ClientError::Closed) && !error.may_have_run());
     }
     clone.close().unwrap();
+}
+
+/// Each call has a timeout of its own, so waiting for them in turn would take over half an hour.
+#[test]
+fn close_gives_up_unawaited_calls_if_the_cluster_does_not_answer() {
+    let (client, _silent) = unanswered_client();
+    let client = client.with_timeout(Duration::from_millis(200));
+    (0..10_000).for_each(|_| drop(client.put_async("a", "1")));
+    let error = block_on(client.close_async()).unwrap_err();
+    assert!(error.to_string().contains("no node responded"), "{error}");
 }
 
 #[test]

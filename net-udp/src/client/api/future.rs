@@ -23,11 +23,14 @@ pub(super) const PANICKED: &str = "the client has panicked on another thread";
 ///   the call is cancelled.
 /// - If the future has never been polled, the call still runs, and its time in the queue does not
 ///   count against its timeout. So a destructor can start a call, and
-///   [`close`](crate::Client::close) waits for it.
+///   [`close`](crate::Client::close) waits for it. A call that was refused at its start, because
+///   the client is closed or its queue is full, does not run; the first such loss is logged.
 ///
 /// The client's threads call the future's waker, which must not block.
 #[must_use = "whether the call succeeded is known only by awaiting it"]
-pub struct ClientFuture<T, E = ClientError>(Pin<Box<dyn Future<Output = Result<T, E>> + Send>>);
+pub struct ClientFuture<T, E = ClientError>(
+    Pin<Box<dyn Future<Output = Result<T, E>> + Send + Sync>>,
+);
 
 impl<T, E> Future for ClientFuture<T, E> {
     type Output = Result<T, E>;
@@ -62,7 +65,7 @@ impl Mode {
     /// Starts an operation.
     pub(super) fn future<T, E, F>(start: impl FnOnce(Mode) -> F) -> ClientFuture<T, E>
     where
-        F: Future<Output = Result<T, E>> + Send + 'static,
+        F: Future<Output = Result<T, E>> + Send + Sync + 'static,
     {
         ClientFuture(Box::pin(start(Mode::Async)))
     }
@@ -116,10 +119,22 @@ impl Future for CallFuture {
 
 impl Drop for PendingCall {
     fn drop(&mut self) {
-        if let Some(shared) = &self.shared {
-            shared.enter(&mut Outside::caller(), "drop a future", |state| {
-                state.abandon(self.id, self.was_polled);
-            });
+        let Some(shared) = &self.shared else {
+            return;
+        };
+        let mut refusal = None;
+        if !self.was_polled
+            && let Poll::Ready(Some(Err(why @ (ClientError::Closed | ClientError::QueueFull)))) =
+                Pin::new(&mut self.result).poll(&mut Context::from_waker(Waker::noop()))
+        {
+            refusal = Some(why);
+        }
+        let unreported = shared.enter(&mut Outside::caller(), "drop a future", |state| {
+            state.abandon(self.id, self.was_polled);
+            refusal.filter(|_| !std::mem::replace(&mut state.has_reported_refusal, true))
+        });
+        if let Some(why) = unreported {
+            tracing::warn!("a call that nobody awaits was refused, and has not run: {why}");
         }
     }
 }

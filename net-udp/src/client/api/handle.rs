@@ -74,8 +74,8 @@ use crate::client::threads::{ManualThreads, Work};
 ///
 /// # Limits
 ///
-/// After a command has timed out, new commands wait until all commands that were sent before it
-/// have ended. That can take a while if one of them is very large.
+/// After a command has failed but may still run, new commands wait for the commands that were sent
+/// before it or with it. That can take a while if one of them is very large.
 ///
 /// A new client with a single address times out if that node is down or busy. Its read also waits
 /// if that node is a lagging follower, for example one that is short of CPU time or is loading a
@@ -86,7 +86,8 @@ use crate::client::threads::{ManualThreads, Work};
 ///
 /// A write that fits in one datagram succeeds if the leader becomes reachable again with a third of
 /// the call's timeout left, and then commits promptly. Large writes and reads may still fail if
-/// their timeout is about 2 seconds or less, because they retry less often.
+/// their timeout is about 2 seconds or less, because they retry less often. During an outage, the
+/// client can take up to 2 seconds to notice that a host name has a new address.
 ///
 /// If a large reply to a read stalls, or is far too slow to meet the timeout, the client asks
 /// another node and keeps the faster reply. With a high round-trip time, it can choose wrongly and
@@ -183,11 +184,12 @@ impl Client {
     }
 
     /// Waits for the commands and reads of all clones, except for cancelled ones, and then closes
-    /// the session. Later calls of any clone fail with [`ClientError::Closed`].
+    /// the session. Later calls of any clone fail with [`ClientError::Closed`]. So does an
+    /// unfinished operation that needs further calls, such as the `get` of a value above 16 MiB.
     ///
     /// # Errors
-    /// If the cluster does not confirm in time that the session is closed. All calls have ended
-    /// even then, and the session expires later.
+    /// If the cluster does not answer for a whole timeout. The calls that are still queued then
+    /// fail without having run, and the session expires later.
     pub fn close(&self) -> Result<(), ClientError> {
         Mode::block(|mode| self.start_closing(mode))
     }

@@ -328,9 +328,9 @@ impl KvClient {
 }
 
 /// The future of an operation that has started.
-trait Started<T>: Future<Output = Result<T, ClientError>> + Send {}
+trait Started<T>: Future<Output = Result<T, ClientError>> + Send + Sync {}
 
-impl<T, F: Future<Output = Result<T, ClientError>> + Send> Started<T> for F {}
+impl<T, F: Future<Output = Result<T, ClientError>> + Send + Sync> Started<T> for F {}
 
 impl From<Client> for KvClient {
     fn from(client: Client) -> KvClient {

@@ -157,7 +157,7 @@ impl<S: State> TypedClient<S> {
         kind: Kind,
         encoded: Result<Bytes, TypedError>,
         decode: fn(&[u8]) -> Result<T, TypedError>,
-    ) -> impl Future<Output = Result<T, TypedClientError>> + Send + use<S, T> {
+    ) -> impl Future<Output = Result<T, TypedClientError>> + Send + Sync + use<S, T> {
         let call = encoded.map(|bytes| self.client.start(mode, kind, bytes));
         async move { Ok(decode(&call?.await?)?) }
     }

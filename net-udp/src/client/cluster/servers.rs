@@ -83,6 +83,19 @@ impl Servers {
             && self.batch_support == other.batch_support
     }
 
+    /// Adds what another lane has learned about nodes of which this table knows nothing.
+    pub(crate) fn fill_gaps_from(&mut self, other: &Servers) {
+        for (&id, &address) in &other.learned {
+            if self.learned.len() < MAX_LEARNED {
+                self.learned.entry(id).or_insert(address);
+            }
+        }
+        for (&id, &takes_batches) in &other.batch_support {
+            self.set_takes_batches(id, self.takes_batches(id).unwrap_or(takes_batches));
+        }
+        self.rebuild_routes();
+    }
+
     /// Where the latest reply came from.
     pub(crate) fn source(&self) -> Option<SocketAddr> {
         self.source

@@ -32,6 +32,9 @@ pub(crate) fn send(shared: &Shared, outside: &mut Outside, mut batch: Batch, loa
             lane.state.batch_test.is_wanted = false;
             let now = lane.now();
             report.lane = Some(lane);
+            if let Err(ClientError::TimedOut { heard, .. }) = sent {
+                report.heard = Some(heard);
+            }
             sent.unwrap_or_else(|why| fail_all(now, &batch, &why))
         }
         Err(error) => {
@@ -191,9 +194,12 @@ fn fail_all(now: Time, batch: &Batch, error: &ClientError) -> Vec<Fate> {
         ClientError::Unresolved { .. } => batch.deadline() <= now,
         other => matches!(other, ClientError::TimedOut { .. }),
     };
-    let fate = |call: &UserCall| match is_timeout && call.deadline > now {
-        true => Fate::Resend,
-        false => Fate::Ends(Err(error_of(call, error))),
+    let fate = |call: &UserCall| {
+        if is_timeout && call.deadline > now {
+            Fate::Resend
+        } else {
+            Fate::Ends(Err(error_of(call, error)))
+        }
     };
     batch.calls.iter().map(fate).collect()
 }

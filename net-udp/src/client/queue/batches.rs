@@ -47,6 +47,8 @@ pub(crate) struct Report {
     pub(crate) answered: usize,
     /// The size of each result, including those that were too large for the batch.
     pub(crate) sizes: Vec<u64>,
+    /// What the request last heard, if it has timed out.
+    pub(crate) heard: Option<LastResponse>,
     /// A session that has expired, or that the lane has closed.
     pub(crate) ended_session: Option<u64>,
     /// The positions of the calls that have failed, and the calls to send again.
@@ -155,7 +157,7 @@ impl ClientLockState {
             .is_some_and(|it| self.sheds(id, it))
         {
             let call = self.line_mut(id).calls.pop_first()?;
-            self.fail_queued(call, LastResponse::NotSent);
+            self.fail_queued(call);
         }
         let plan = self.plan(id).filter(|plan| plan.not_before <= self.now)?;
         let session = |call: &UserCall| call.number.map(|number| number.session);
@@ -236,17 +238,16 @@ impl ClientLockState {
 
     /// Ends a batch. Call this before its callers are told, so that their next calls see the
     /// effects.
-    pub(crate) fn finish_batch(&mut self, batch: &Batch, report: Report) {
+    pub(crate) fn finish_batch(&mut self, batch: &Batch, mut report: Report) {
         let line = self.line_mut(batch.line);
         line.requests -= 1;
         line.in_flight -= batch.count;
         line.returned = line.returned.wrapping_add(batch.count);
-        match report.lane.is_some() {
-            true => self.learn(batch, &report),
-            false => self.lanes.on_open_failure(self.now),
-        }
-        if let Some(lane) = report.lane {
+        if let Some(lane) = report.lane.take() {
+            self.learn(batch, &report);
             self.return_lane(lane);
+        } else {
+            self.lanes.on_open_failure(self.now);
         }
         if batch.new_session.is_some() {
             self.session.is_changing = false;
@@ -280,6 +281,12 @@ impl ClientLockState {
         }
         if report.answered > 0 {
             admission.on_answer(timeout, budget, took);
+            (self.last_answer, self.last_heard) = (Some(now), LastResponse::Nothing);
+        } else if let Some(heard) = report.heard {
+            self.last_heard = heard;
+            if took >= timeout && self.last_answer <= Some(batch.taken) {
+                self.on_outage();
+            }
         }
 
         let longest = batch.calls.iter().map(|call| call.timeout).max();

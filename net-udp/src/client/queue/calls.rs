@@ -157,6 +157,19 @@ impl Calls {
         Some(self.release(call))
     }
 
+    /// Ends the wait of the detached calls at `now`. Returns the timeout of one of them.
+    pub(super) fn expire_detached(&mut self, now: Time) -> Option<Duration> {
+        let is_waiting = |_: &Place, call: &mut UserCall| call.is_detached && call.deadline > now;
+        let detached = Vec::from_iter(self.by_place.extract_if(.., is_waiting));
+        let timeout = detached.first().map(|(_, call)| call.timeout);
+        for (_, call) in detached {
+            let mut call = self.release(call);
+            call.deadline = now;
+            self.insert(call);
+        }
+        timeout
+    }
+
     fn release(&mut self, call: UserCall) -> UserCall {
         self.bytes -= call.size();
         self.deadlines.remove(&(call.deadline, call.place()));

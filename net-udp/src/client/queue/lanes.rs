@@ -16,7 +16,8 @@ const MAX_IDLE: usize = 4 * super::MAX_LANES_PER_LINE;
 /// After a socket could not be opened, calls wait this long for an existing lane instead.
 const OPEN_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often to ask a node that takes no batches whether it has been upgraded.
+/// While queued calls go to a node that is known to take no batches, the client tests this often
+/// whether that node has been upgraded.
 const BATCH_TEST_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Lanes {

@@ -106,10 +106,17 @@ impl Pace {
     pub(super) fn on_latency(&mut self, took: Duration, in_flight: usize, timeout: Duration) {
         self.mean_latency = (self.mean_latency * 7 + took) / 8;
         // By Little's law, this many calls in flight would give the highest acceptable latency.
-        let headroom = (timeout / LATENCY_DIVISOR).div_duration_f64(took);
+        let headroom = self.acceptable_latency(timeout).div_duration_f64(took);
         let fitting = (in_flight as f64 * headroom.min(WINDOW_GROWTH)) as usize;
         let kept = if headroom < 1.0 { 0 } else { self.window };
         self.window = fitting.max(kept).clamp(MIN_WINDOW, MAX_WINDOW);
+    }
+
+    /// A node that is slow even without load must still get more than the smallest window.
+    fn acceptable_latency(&self, timeout: Duration) -> Duration {
+        let fastest = self.fastest.map_or(Duration::ZERO, |(_, latency)| latency);
+        let queueing = fastest.min(timeout.saturating_sub(fastest)) / 2;
+        (timeout / LATENCY_DIVISOR).max(fastest + queueing)
     }
 
     /// Records the sizes of the results that a node has returned for a request with `sent` calls.
