@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use loom::sync as checked;
 
-pub use self::threads::{JoinHandle, JoinHandles, run_once, set_spawn_filter, spawn};
+pub use self::threads::{
+    JoinHandle, JoinHandles, run_once, set_spawn_filter, set_spawn_limit, spawn,
+};
 use super::model_time;
 use super::parking::{Holding, MutexId, Parked, holds_a_mutex};
 use crate::outside::Thread;

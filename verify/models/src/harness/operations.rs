@@ -39,6 +39,7 @@ pub(super) fn begin(run: &Arc<Run>) {
     overdue::begin_execution();
     mode::begin_execution(run);
     sync::set_spinning(false);
+    sync::set_spawn_limit(None);
     sync::set_operation_hook(Some(on_operation));
 }
 

@@ -16,6 +16,7 @@ const STACK: usize = 0x8000;
 
 std::thread_local! {
     static SPAWN_FILTER: Cell<Option<&'static str>> = const { Cell::new(None) };
+    static SPAWNS_LEFT: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
 /// Makes `spawn` start only the thread with this name, or all threads if the name is `None`. The
@@ -25,14 +26,22 @@ pub fn set_spawn_filter(name: Option<&'static str>) {
     SPAWN_FILTER.set(name);
 }
 
+/// Lets `spawn` start this many more threads. It then fails, as it does when a process has reached
+/// its thread limit. `None` removes the limit.
+pub fn set_spawn_limit(threads: Option<usize>) {
+    SPAWNS_LEFT.set(threads.unwrap_or(usize::MAX));
+}
+
 /// Starts a named thread.
 ///
 /// # Errors
-/// Never returns an error: loom panics if the model has too many threads.
+/// Only if `set_spawn_limit` forbids the thread. Loom panics if the model has too many threads.
 pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle> {
     if SPAWN_FILTER.get().is_some_and(|only| only != name) {
         return Ok(JoinHandle(None));
     }
+    let left = SPAWNS_LEFT.get().checked_sub(1);
+    SPAWNS_LEFT.set(left.ok_or(io::ErrorKind::WouldBlock)?);
     let builder = thread::Builder::new().name(name.into()).stack_size(STACK);
     Ok(JoinHandle(Some(builder.spawn(body)?)))
 }
