@@ -20,7 +20,7 @@ pub(crate) struct Shared(Arc<Parts>);
 pub(crate) struct Parts {
     pub(super) config: ClientConfig,
     pub(super) system: ClientSystem,
-    pub(super) monitor: Monitor<ClientLockState>,
+    pub(super) monitor: Arc<Monitor<ClientLockState>>,
 }
 
 impl std::ops::Deref for Shared {
@@ -36,7 +36,7 @@ impl Shared {
     pub(super) fn new(config: ClientConfig, system: ClientSystem) -> Result<Shared, ClientError> {
         let lane = Lane::open(&config, &system).map_err(ClientError::Socket)?;
         let state = ClientLockState::new(&config, lane);
-        let monitor = Monitor::with_clock(state, system.clock.clone());
+        let monitor = Arc::new(Monitor::with_clock(state, system.clock.clone()));
         Ok(Shared(Arc::new(Parts {
             config,
             system,

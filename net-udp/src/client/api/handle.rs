@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::Outside;
-use biglock::lock::promise;
+use biglock::lock::{Monitor, promise};
 use bytes::Bytes;
 
 use super::future::{CallFuture, ClientFuture, Mode, PANICKED};
 use crate::client::config::ClientConfig;
 use crate::client::error::ClientError;
 use crate::client::lane::system::ClientSystem;
-use crate::client::queue::Closer;
 use crate::client::queue::calls::{Kind, UserCall};
+use crate::client::queue::{ClientLockState, Closer};
 use crate::client::shared::Shared;
 use crate::client::threads::{ManualThreads, Work};
 
@@ -135,6 +135,12 @@ impl Client {
     #[doc(hidden)]
     pub fn manual_threads(&self) -> ManualThreads {
         ManualThreads::new(self.shared().clone())
+    }
+
+    /// The client's lock, so that a model can advance a manual clock and wake the client's threads.
+    #[doc(hidden)]
+    pub fn monitor(&self) -> &Arc<Monitor<ClientLockState>> {
+        &self.shared().monitor
     }
 
     /// Returns a clone whose calls have this timeout instead of the
