@@ -83,7 +83,7 @@ impl Caller {
         (config.timeout, config.patience) = (lifetime, PATIENCE);
         let end = self.now() + lifetime;
         self.system.state().site.killed_at = Some(end);
-        let mut client = new_client(&self.system, config, 2);
+        let client = new_client(&self.system, config, 2);
         let _ = call(&client, vec![self.number; length].into());
         drop(client);
         let site = &mut self.system.state().site;
