@@ -102,7 +102,12 @@ impl Client {
 
     /// Starts a single-node cluster, and returns a client and the ID of its newly opened session.
     pub(super) fn of_leader(world: &World, config: UdpConfig) -> (Client, u64) {
-        let mut client = Client::new(Network::new(world, &[config]));
+        Client::elect(Network::new(world, &[config]))
+    }
+
+    /// Like `of_leader`, for the single node of `net`.
+    pub(super) fn elect(net: Network) -> (Client, u64) {
+        let mut client = Client::new(net);
         let (node, outside) = (client.net.process(1).node, &mut Outside::claim("election"));
         node.monitor().tick(outside, DEADLINE);
         run_election(&node, outside);
