@@ -124,6 +124,7 @@ mod sender;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use reassembly::{Incomplete, Reassembler, Source};
+pub use reassembly::Reassembler;
+pub(crate) use reassembly::{Incomplete, Source};
 pub(crate) use sender::SenderFactory;
 pub use sender::{FragmentSender, Packet};

@@ -33,7 +33,7 @@ const IDLE: Duration = Duration::from_secs(5);
 
 /// Reassembles incoming transfers, one per sender at a time.
 #[derive(Debug)]
-pub(crate) struct Reassembler {
+pub struct Reassembler {
     from: BTreeMap<Source, Incoming>,
     /// The memory in use, and its limit, in bytes.
     held: usize,
@@ -81,7 +81,7 @@ pub(crate) struct Incomplete<'a> {
 impl Reassembler {
     /// Uses up to `limit` bytes, or twice the maximum message size if that is more. `random` seeds
     /// [`Incoming::copy`], so that senders notice a restart of this process.
-    pub(crate) fn new(limit: usize, random: u32) -> Reassembler {
+    pub fn new(limit: usize, random: u32) -> Reassembler {
         Reassembler {
             from: BTreeMap::new(),
             held: 0,
@@ -96,7 +96,7 @@ impl Reassembler {
     ///
     /// # Errors
     /// If the fragment contradicts the earlier ones of its transfer.
-    pub(crate) fn add(
+    pub fn add(
         &mut self,
         now: Time,
         from: Source,
@@ -255,7 +255,7 @@ impl Reassembler {
     }
 
     /// Calls `send` with one ack for each sender that is owed one.
-    pub(crate) fn send_acks(&mut self, mut send: impl FnMut(Source, &Part<'_>)) {
+    pub fn send_acks(&mut self, mut send: impl FnMut(Source, &Part<'_>)) {
         for source in self.unacked.drain(..) {
             let Some(arrival) = self.from.get(&source) else {
                 continue;

@@ -1,9 +1,14 @@
 //! Tables of the client's rules. Each runs the shipped client in virtual time, in all combinations
 //! of a rule's inputs. The nodes are scripted; `cargo verify real-client` has the shipped ones.
 
+mod admission;
 mod backup_errors;
+mod batches;
+mod baton;
 mod binding;
 mod choice;
+mod faults;
+mod lanes;
 mod long_answers;
 mod near_timeout;
 mod network;
@@ -12,8 +17,11 @@ mod one_node;
 mod outages;
 mod sender;
 mod stale_replies;
+mod store;
+mod throughput;
 mod timeouts;
 mod windows;
+mod world;
 
 use std::fmt::Debug;
 use std::io::Read;

@@ -227,7 +227,7 @@ impl Cell {
         };
         let (last, previous) = (self.nodes, site.nodes[&1].latest_call);
         site.change_after(after, move |nodes| {
-            let sender = nodes.get_mut(&last).unwrap().sender.as_mut().unwrap();
+            let sender = nodes.get_mut(&last).unwrap().sender(0).unwrap();
             // It is shorter, so it would end first.
             sender.begin_leftover(now + after, previous, LENGTH / 2, loses_beginning);
         });

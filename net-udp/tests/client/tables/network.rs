@@ -1,6 +1,9 @@
-//! The socket, the resolver and the clock of a client. Time passes only while the client waits.
+//! The sockets, the resolver and the clock of a client. Time passes only while the client waits.
+//!
+//! A call on the test's own thread runs the network while it waits. Concurrent calls need a
+//! [`World`](super::world::World), which runs the network for them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -10,21 +13,33 @@ use biglock::{NodeId, Time};
 use biglock_doubles::network::{Link, VirtualNetwork};
 use biglock_udp::codec::SAFE_DATAGRAM;
 use biglock_udp::internals::{
-    CLIENT_RECEIVE_BUFFER, ClientDatagrams, ClientSystem, Datagrams, HostLookups, Received,
+    CLIENT_RECEIVE_BUFFER, ClientDatagrams, ClientSystem, Datagrams, HostLookups, LaneSocket,
+    Received,
 };
 use biglock_udp::{Client, ClientConfig, NodeAddress};
 use fastrand::Rng;
 
-use super::ms;
 use super::node::{Node, State};
+use super::store::{Store, calls_of};
+use super::{baton, ms};
 use crate::cluster::CLUSTER;
+use crate::fake_node::request;
 
-/// More datagrams than the client sends in any cell.
+/// More datagrams than a socket sends in any cell.
 const MAX_DATAGRAMS: u32 = 20_000;
+
+const DUPLICATE_DELAY: Duration = ms(3000);
+
+/// Hosts that are not on loopback, where a client would first try datagrams that this link drops.
+pub const REMOTE: [u64; 3] = [91, 92, 93];
 
 /// The address of a host. No real socket has its port.
 pub fn address(host: u64) -> SocketAddr {
-    ([127, 0, 0, host as u8], 0).into()
+    if REMOTE.contains(&host) {
+        ([192, 0, 2, host as u8], 0).into()
+    } else {
+        ([127, 0, 0, host as u8], 0).into()
+    }
 }
 
 /// The configuration of a client that lists these nodes, each at the host of its number.
@@ -37,17 +52,40 @@ pub fn listing(ids: &[u64], timeout: Duration) -> ClientConfig {
 /// The nodes, by their hosts.
 pub type Nodes = BTreeMap<u64, Node>;
 
+/// The client's sockets are numbered in the order in which it has opened them.
+pub type Socket = usize;
+
+/// A datagram between a socket and a host, in either direction.
+#[derive(Clone)]
+struct Datagram {
+    socket: Socket,
+    host: u64,
+    bytes: Vec<u8>,
+}
+
+#[derive(Default)]
+pub struct Inbox {
+    datagrams: VecDeque<Datagram>,
+    closed_ports: VecDeque<SocketAddr>,
+    sent: u32,
+}
+
 enum Event {
-    ToNode(u64, Vec<u8>),
+    ToNode(Datagram),
     /// It has crossed the slow link of its node.
-    AtLink(u64, Vec<u8>),
-    FromNode(u64, Vec<u8>),
+    AtLink(Datagram),
+    FromNode(Datagram),
     Change(Box<dyn FnOnce(&mut Nodes) + Send>),
 }
 
 #[derive(Default)]
 pub struct Site {
     pub nodes: Nodes,
+    /// The replicated state of the nodes, whose IDs must then equal their hosts.
+    pub store: Option<Store>,
+    pub sockets: Vec<Inbox>,
+    /// The limit on open files.
+    pub max_sockets: Option<usize>,
     network: VirtualNetwork<Event>,
     /// The two directions of the client's link.
     to_nodes: Link,
@@ -56,15 +94,22 @@ pub struct Site {
     pub longest_queue: Duration,
     /// The share of datagrams that are lost before the client's link, in each direction.
     pub loss_percent: u8,
+    /// The share of datagrams that arrive twice. The duplicate is up to `DUPLICATE_DELAY` late.
+    pub duplicate_percent: u8,
+    /// The maximum random delay of each datagram, which reorders them.
+    pub jitter: Duration,
+    /// A datagram with one of these calls stays in the network until [`release`](Site::release).
+    pub detains: BTreeSet<usize>,
+    detained: Vec<Datagram>,
     random: Rng,
     /// The bytes that have crossed that link towards the client, and those of each node.
     pub carried: usize,
     pub sent_by: BTreeMap<u64, usize>,
     /// The first node that has sent so many bytes gets this state. Another one leads then.
     pub failure: Option<(usize, State)>,
-    closed_ports: VecDeque<SocketAddr>,
-    lookup: Option<NodeAddress>,
-    sent: u32,
+    lookups: VecDeque<NodeAddress>,
+    pub dns_queries: usize,
+    pub dns_fails: bool,
 }
 
 impl Site {
@@ -91,85 +136,165 @@ impl Site {
             .schedule(self.now() + wait, Event::Change(Box::new(change)));
     }
 
-    /// Makes a datagram from this host arrive at the client.
-    pub fn arrive_after(&mut self, wait: Duration, host: u64, datagram: Vec<u8>) {
-        self.network
-            .schedule(self.now() + wait, Event::FromNode(host, datagram));
+    /// Makes a datagram from this host arrive at the client's first socket.
+    pub fn arrive_after(&mut self, wait: Duration, host: u64, bytes: Vec<u8>) {
+        let datagram = Datagram {
+            socket: 0,
+            host,
+            bytes,
+        };
+        (self.network).schedule(self.now() + wait, Event::FromNode(datagram));
+    }
+
+    /// Delivers the detained datagrams, and detains no more.
+    pub fn release(&mut self) {
+        self.detains.clear();
+        for datagram in std::mem::take(&mut self.detained) {
+            self.network.schedule(self.now(), Event::ToNode(datagram));
+        }
+    }
+
+    pub fn set_seed(&mut self, seed: u64) {
+        self.random.seed(seed);
+    }
+
+    pub fn node(&mut self, host: u64) -> &mut Node {
+        self.nodes.get_mut(&host).unwrap()
+    }
+
+    pub fn store(&mut self) -> &mut Store {
+        self.store.as_mut().unwrap()
+    }
+
+    /// Ends the leader's term, and gives it this state. Only `kept` of its uncommitted entries
+    /// commit. The other nodes keep naming it until the next election.
+    pub fn depose(&mut self, kept: usize, state: State) {
+        for node in self.nodes.values_mut().filter(|node| node.leads()) {
+            (node.leader, node.state) = (None, state);
+        }
+        self.store().truncate(kept);
+    }
+
+    pub fn elect(&mut self, leader: u64) {
+        let (now, store) = (self.now(), self.store.as_mut().unwrap());
+        for node in self.nodes.values_mut() {
+            node.on_election(now, leader, store);
+        }
     }
 
     /// Lets time pass while the client is idle.
     pub fn pause(&mut self, time: Duration) {
-        let (until, mut unread) = (self.now() + time, Vec::new());
-        while self.now() < until {
-            unread.extend(self.run(until));
-        }
-        for (host, datagram) in unread {
-            self.network
-                .schedule(until, Event::FromNode(host, datagram));
-        }
+        let until = self.now() + time;
+        while self.step(until) {}
     }
 
-    /// Lets time pass up to `until`, a closed port, or a datagram for the client.
-    fn run(&mut self, until: Time) -> Option<(u64, Vec<u8>)> {
-        loop {
-            let work = (self.nodes.values().map(Node::due)).fold(Time::NEVER, Time::min);
-            let Some(event) = self.network.advance(work.min(until)) else {
-                if work > until {
-                    return None;
-                }
+    /// Whether a thread that waits for this socket must wake up.
+    pub fn has_input(&self, socket: Socket) -> bool {
+        let inbox = &self.sockets[socket];
+        !inbox.datagrams.is_empty() || !inbox.closed_ports.is_empty()
+    }
+
+    /// Handles the next events. Returns false if the time has reached `until` without any.
+    pub fn step(&mut self, until: Time) -> bool {
+        let commit = self.store.as_ref().map_or(Time::NEVER, Store::due);
+        let work = (self.nodes.values().map(Node::due)).fold(commit, Time::min);
+        let Some(first) = self.network.advance(work.min(until)) else {
+            if work <= until {
                 self.send_replies();
-                continue;
-            };
-            let state = |nodes: &Nodes, host| nodes.get(&host).map_or(State::Killed, |it| it.state);
-            match event {
-                Event::Change(change) => change(&mut self.nodes),
-                Event::AtLink(host, datagram) => self.send_to_client(host, datagram),
-                Event::FromNode(host, datagram) if state(&self.nodes, host) == State::Runs => {
-                    return Some((host, datagram));
-                }
-                Event::ToNode(host, datagram) if state(&self.nodes, host) == State::Runs => {
-                    let (now, has_leader) = (self.now(), self.nodes[&host].has_leader(&self.nodes));
-                    self.nodes
-                        .get_mut(&host)?
-                        .receive(now, &datagram, has_leader);
-                }
-                Event::ToNode(host, _) if state(&self.nodes, host) == State::Killed => {
-                    self.closed_ports.push_back(address(host));
-                    return None;
-                }
-                _ => {}
             }
+            return work <= until;
+        };
+        self.handle(first);
+        while let Some(simultaneous) = self.network.advance(self.now()) {
+            self.handle(simultaneous);
+        }
+        true
+    }
+
+    fn handle(&mut self, event: Event) {
+        let state = |it: &Datagram| self.nodes.get(&it.host).map_or(State::Killed, |n| n.state);
+        match event {
+            Event::Change(change) => change(&mut self.nodes),
+            Event::AtLink(datagram) => self.send_to_client(datagram),
+            Event::FromNode(it) if state(&it) == State::Runs => {
+                self.sockets[it.socket].datagrams.push_back(it);
+            }
+            Event::ToNode(it) if state(&it) == State::Runs => {
+                let (now, has_leader) = (self.now(), self.nodes[&it.host].has_leader(&self.nodes));
+                let node = self.nodes.get_mut(&it.host).unwrap();
+                node.receive(now, (it.socket, &it.bytes), has_leader, self.store.as_mut());
+            }
+            Event::ToNode(it) if state(&it) == State::Killed => {
+                (self.sockets[it.socket].closed_ports).push_back(address(it.host));
+            }
+            _ => {}
         }
     }
 
     fn send_replies(&mut self) {
         let (now, mut replies) = (self.now(), Vec::new());
-        for (host, node) in &mut self.nodes {
-            replies.extend(node.take_replies(now).into_iter().map(|it| (*host, it)));
+        while let Some((to, outcome)) = self.store.as_mut().and_then(|it| it.commit(now)) {
+            self.node(to.host).complete(to.socket, to.xid, outcome);
         }
-        for (host, datagram) in replies {
-            let uplink = &mut self.nodes.get_mut(&host).unwrap().uplink;
-            let arrival = uplink.carry(now, datagram.len());
+        for (&host, node) in &mut self.nodes {
+            let datagram = |(socket, bytes)| Datagram {
+                socket,
+                host,
+                bytes,
+            };
+            replies.extend(node.take_replies(now).into_iter().map(datagram));
+        }
+        for datagram in replies {
+            let uplink = &mut self.nodes.get_mut(&datagram.host).unwrap().uplink;
+            let arrival = uplink.carry(now, datagram.bytes.len());
             self.longest_queue = self.longest_queue.max(uplink.backlog(now));
             match arrival {
-                later if later > now => self.network.schedule(later, Event::AtLink(host, datagram)),
-                _ => self.send_to_client(host, datagram),
+                later if later > now => self.network.schedule(later, Event::AtLink(datagram)),
+                _ => self.send_to_client(datagram),
             }
         }
     }
 
-    fn send_to_client(&mut self, host: u64, datagram: Vec<u8>) {
+    fn send_to_client(&mut self, datagram: Datagram) {
+        let (host, length) = (datagram.host, datagram.bytes.len());
         if self.loses() || self.nodes[&host].state != State::Runs {
             return;
         }
-        self.carried += datagram.len();
+        self.carried += length;
         let sent = self.sent_by.entry(host).or_default();
-        *sent += datagram.len();
+        *sent += length;
         if let Some((_, state)) = self.failure.take_if(|(after, _)| after <= sent) {
             self.fail(host, state);
         }
-        let (length, arrival) = (datagram.len(), Event::FromNode(host, datagram));
-        self.network.send(&mut self.to_client, length, arrival);
+        let arrival = self.to_client.carry(self.network.now(), length);
+        self.deliver(arrival, datagram, Event::FromNode);
+    }
+
+    fn send_to_node(&mut self, datagram: Datagram) {
+        let length = datagram.bytes.len();
+        // The client tries longer ones on loopback. This link does not carry them.
+        if length > SAFE_DATAGRAM || self.loses() {
+            return;
+        }
+        if !self.detains.is_empty()
+            && let Some(request) = request(&datagram.bytes)
+            && (calls_of(&request.ask).iter()).any(|(call, _)| self.detains.contains(call))
+        {
+            return self.detained.push(datagram);
+        }
+        let arrival = self.to_nodes.carry(self.network.now(), length);
+        self.deliver(arrival, datagram, Event::ToNode);
+    }
+
+    fn deliver(&mut self, mut at: Time, datagram: Datagram, event: fn(Datagram) -> Event) {
+        if !self.jitter.is_zero() {
+            at = at + self.jitter.mul_f64(self.random.f64());
+        }
+        if self.duplicate_percent > 0 && self.random.u8(..100) < self.duplicate_percent {
+            let later = at + DUPLICATE_DELAY.mul_f64(self.random.f64().powi(4));
+            self.network.schedule(later, event(datagram.clone()));
+        }
+        self.network.schedule(at, event(datagram));
     }
 
     fn fail(&mut self, host: u64, state: State) {
@@ -202,8 +327,40 @@ impl Network {
         };
         site.set_delay(ms(1));
         let (clock, network) = (site.network.clock(), Network(Arc::new(Mutex::new(site))));
-        let system = ClientSystem::with_one_socket(network.clone(), (address(100), seed), clock);
+        let opener = network.clone();
+        let system = ClientSystem {
+            open_socket: Box::new(move || opener.open_socket(seed)),
+            lookups: Box::new(network.clone()),
+            clock,
+        };
         (network, Client::over(config, system).unwrap())
+    }
+
+    fn open_socket(&self, seed: u64) -> io::Result<LaneSocket> {
+        let mut site = self.site();
+        let socket = site.sockets.len();
+        if site.max_sockets.is_some_and(|limit| socket >= limit) {
+            return Err(io::Error::other("too many open files"));
+        }
+        site.sockets.push(Inbox::default());
+        Ok(LaneSocket {
+            socket: Box::new(FakeSocket(self.clone(), socket)),
+            local: address(100),
+            seed: seed + ((socket as u64) << 32),
+            salt: socket as u128,
+        })
+    }
+
+    /// Waits until `socket`, if any, has input. Returns after `wait` at the latest.
+    fn wait(&self, socket: Option<Socket>, wait: Duration) {
+        let until = self.now() + wait;
+        let has_input = |site: &Site| socket.is_some_and(|it| site.has_input(it));
+        if !baton::is_held() {
+            let mut site = self.site();
+            while !has_input(&site) && site.step(until) {}
+        } else if !wait.is_zero() && !has_input(&self.site()) {
+            baton::hand_back(baton::Wait { socket, until });
+        }
     }
 
     pub fn now(&self) -> Time {
@@ -218,18 +375,20 @@ impl Network {
     }
 }
 
-impl Datagrams for Network {
+struct FakeSocket(Network, Socket);
+
+impl Datagrams for FakeSocket {
     fn send(&self, bytes: &[u8], to: SocketAddr, _: Option<IpAddr>) -> io::Result<()> {
-        let site = &mut *self.site();
-        site.sent += 1;
-        assert_ne!(site.sent, MAX_DATAGRAMS, "the client sends without end");
-        // The client tries longer ones on loopback. This link does not carry them.
-        if bytes.len() > SAFE_DATAGRAM || site.loses() {
-            return Ok(());
-        }
+        let (mut site, socket) = (self.0.site(), self.1);
+        let sent = &mut site.sockets[socket].sent;
+        *sent += 1;
+        assert_ne!(*sent, MAX_DATAGRAMS, "the client sends without end");
         let host = (1..100).find(|host| address(*host) == to).unwrap();
-        let arrival = Event::ToNode(host, bytes.into());
-        site.network.send(&mut site.to_nodes, bytes.len(), arrival);
+        site.send_to_node(Datagram {
+            socket,
+            host,
+            bytes: bytes.into(),
+        });
         Ok(())
     }
 
@@ -247,37 +406,39 @@ impl Datagrams for Network {
     }
 }
 
-impl ClientDatagrams for Network {
+impl ClientDatagrams for FakeSocket {
     fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
-        let mut site = self.site();
-        let until = site.now() + wait;
-        if site.closed_ports.is_empty()
-            && let Some((host, datagram)) = site.run(until)
-        {
-            buffer[..datagram.len()].copy_from_slice(&datagram);
-            return Ok((datagram.len(), address(host), None));
+        self.0.wait(Some(self.1), wait);
+        let inbox = &mut self.0.site().sockets[self.1];
+        if !inbox.closed_ports.is_empty() {
+            return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        Err(match site.closed_ports.front() {
-            Some(_) => io::ErrorKind::ConnectionRefused.into(),
-            None => io::ErrorKind::TimedOut.into(),
-        })
+        let Datagram { host, bytes, .. } =
+            inbox.datagrams.pop_front().ok_or(io::ErrorKind::TimedOut)?;
+        buffer[..bytes.len()].copy_from_slice(&bytes);
+        Ok((bytes.len(), address(host), None))
     }
 
     fn next_closed_port(&self) -> Option<SocketAddr> {
-        self.site().closed_ports.pop_front()
+        self.0.site().sockets[self.1].closed_ports.pop_front()
     }
 }
 
+/// A lookup takes no time.
 impl HostLookups for Network {
     fn begin(&self, name: &NodeAddress) {
-        self.site().lookup = Some(name.clone());
+        let mut site = self.site();
+        site.lookups.push_back(name.clone());
+        site.dns_queries += 1;
     }
 
     fn next(&self, wait: Duration) -> Option<(NodeAddress, io::Result<Vec<SocketAddr>>)> {
-        let mut site = self.site();
-        if site.lookup.is_none() {
-            site.pause(wait);
+        if !wait.is_zero() && self.site().lookups.is_empty() {
+            self.wait(None, wait);
         }
-        Some((site.lookup.take()?, Ok(vec![address(2)])))
+        let mut site = self.site();
+        let found = (!site.dns_fails).then(|| vec![address(2)]);
+        let found = found.ok_or_else(|| io::Error::other("the name server is down"));
+        Some((site.lookups.pop_front()?, found))
     }
 }

@@ -1,18 +1,22 @@
-//! A scripted node. It answers requests and queries as the server does.
+//! A scripted node. It answers requests and queries as the server does. Calls get a fixed answer,
+//! unless the site has a [`Store`].
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::time::Duration;
 
 use biglock::{NodeId, Position, SessionReply, SessionRequest, Time};
 use biglock_doubles::network::Link;
 use biglock_udp::codec::{
-    self, Ack, AnyAsk, ClientReply, ClientRequest, Content, Fragment, MemberInfo, Outcome, Part,
+    self, AnyAsk, ClientReply, ClientRequest, Content, Fragment, MemberInfo, Outcome, Part,
     SAFE_DATAGRAM,
 };
+use biglock_udp::internals::Reassembler;
 use bytes::Bytes;
 
-use super::network::{Nodes, address};
+use super::network::{Nodes, Socket, address};
 use super::sender::Sender;
+use super::store::{Origin, Store};
 use crate::cluster::CLUSTER;
 use crate::fake_node::request;
 
@@ -29,6 +33,9 @@ const QUERY: u64 = 1 << 63;
 /// The bytes in each fragment of a reply.
 const FRAGMENT: usize = 1000;
 
+/// How long a node remembers a client that it must notify of a new leader.
+const HOLD: Duration = Duration::from_secs(2);
+
 const CLIENT: NodeId = NodeId(0);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,15 +47,6 @@ pub enum State {
     Silent,
     /// Its port is closed.
     Killed,
-}
-
-/// A command that tells the node how long it takes, and how long its answer is.
-#[derive(serde::Serialize, serde::Deserialize)]
-pub struct Script {
-    pub number: usize,
-    pub work: Duration,
-    pub answer_length: usize,
-    pub padding: Bytes,
 }
 
 #[derive(Default)]
@@ -63,6 +61,8 @@ pub struct Node {
     /// It waits for its first snapshot, so it serves no read.
     pub joins: bool,
     pub is_busy: bool,
+    /// It runs release 0.4.0, which drops a batch without a reply.
+    pub is_old: bool,
     /// The error with which it ends every backup.
     pub backup_error: Option<String>,
     /// The time that a request takes, and that of a request for the members.
@@ -74,26 +74,25 @@ pub struct Node {
     pub stalls_until: Time,
     /// Its own link, which its replies cross before that of the client.
     pub uplink: Link,
-    /// Without it, all fragments of a reply leave at once.
-    pub sender: Option<Sender>,
+    /// The sender of fragments for each socket. If `None`, all fragments of a reply leave at once.
+    senders: Option<BTreeMap<Socket, Sender>>,
     /// The client and the number of the latest call.
     pub latest_call: (u64, u64),
     /// When it has first admitted the request of a call.
     pub first_admitted: Option<Time>,
     /// The session of each command that it has accepted.
     pub sessions: Vec<u64>,
-    /// Whether each command is a [`Script`].
-    pub runs_scripts: bool,
-    /// The number of each script that has run, by its session and its sequence number.
-    pub scripts: BTreeMap<(u64, u64), usize>,
     opened: u64,
     /// The replies by their numbers, with the time at which each leaves.
-    pending: BTreeMap<u64, (Time, ClientReply)>,
+    pending: BTreeMap<(Socket, u64), (Time, ClientReply)>,
+    /// With a store: the reads that wait for a leader, and the latest refusal to each socket.
+    held_reads: Vec<(Socket, ClientRequest<AnyAsk>)>,
+    refused: BTreeMap<Socket, (Time, u64, u64)>,
     /// The number of the latest long reply, which is sent once.
     long_reply: Option<u64>,
-    /// The latest long request, as far as it has arrived.
-    upload: (u64, Vec<u8>),
-    ready: Vec<Vec<u8>>,
+    uploads: Option<Reassembler>,
+    owes_acks: bool,
+    ready: Vec<(Socket, Vec<u8>)>,
 }
 
 impl Node {
@@ -119,13 +118,18 @@ impl Node {
         ids.iter().map(node).collect()
     }
 
-    /// A cluster that node 1 leads, and whose nodes use the shipped sender of fragments.
+    /// A cluster that the first node leads, and whose nodes use the shipped sender of fragments.
     pub fn cluster_with_senders(ids: &[u64]) -> Nodes {
-        let mut nodes = Node::cluster(ids, 5, 1);
-        for (id, node) in &mut nodes {
-            node.sender = Some(Sender::new(*id));
+        let mut nodes = Node::cluster(ids, 5, ids[0]);
+        for node in nodes.values_mut() {
+            node.senders = Some(BTreeMap::new());
         }
         nodes
+    }
+
+    pub fn sender(&mut self, socket: Socket) -> Option<&mut Sender> {
+        let entry = self.senders.as_mut()?.entry(socket);
+        Some(entry.or_insert_with(|| Sender::new(self.id.0)))
     }
 
     /// Whether the node that it names does lead.
@@ -140,52 +144,108 @@ impl Node {
         self.pending.clear();
     }
 
-    fn leads(&self) -> bool {
+    /// Learns of a new leader, notifies the clients that it has refused, and serves the held reads.
+    pub fn on_election(&mut self, now: Time, leader: u64, store: &mut Store) {
+        self.leader = Some((leader, leader));
+        for (socket, (at, client, xid)) in take(&mut self.refused) {
+            if now < at + HOLD {
+                self.reply_at(now, socket, (client, xid), self.name_leader());
+            }
+        }
+        for (socket, request) in take(&mut self.held_reads) {
+            self.pending.remove(&(socket, request.xid));
+            self.handle(now, socket, request, true, Some(store));
+        }
+    }
+
+    /// Starts a new process, which has forgotten all requests and transfers.
+    pub fn restart(&mut self, is_old: bool) {
+        (self.state, self.is_old) = (State::Runs, is_old);
+        (self.pending, self.held_reads, self.refused) = Default::default();
+        self.senders.iter_mut().for_each(BTreeMap::clear);
+        self.uploads = None;
+    }
+
+    /// Answers a request that has waited for the log.
+    pub fn complete(&mut self, socket: Socket, xid: u64, outcome: Outcome) {
+        if let Some((time, reply)) = self.pending.get_mut(&(socket, xid)) {
+            (*time, reply.outcome) = (self.stalls_until, outcome);
+        }
+    }
+
+    pub fn leads(&self) -> bool {
         self.leader.is_some_and(|(id, _)| id == self.id.0)
     }
 
     /// When it has something to send.
     pub fn due(&self) -> Time {
-        let ready = self.ready.first().map(|_| Time::ZERO);
+        if self.owes_acks || !self.ready.is_empty() {
+            return Time::ZERO;
+        }
         let times = self.pending.values().map(|(time, _)| *time);
-        let fragments = self.sender.as_ref().and_then(Sender::due);
-        times
-            .chain(ready)
-            .chain(fragments)
-            .min()
-            .unwrap_or(Time::NEVER)
+        let senders = self.senders.iter().flat_map(BTreeMap::values);
+        (times.chain(senders.filter_map(Sender::due))).fold(Time::NEVER, Time::min)
     }
 
-    pub fn take_replies(&mut self, now: Time) -> Vec<Vec<u8>> {
-        for (xid, (time, reply)) in std::mem::take(&mut self.pending) {
-            if time <= now {
-                self.send(now, &reply);
-            } else {
-                self.pending.insert(xid, (time, reply));
+    pub fn take_replies(&mut self, now: Time) -> Vec<(Socket, Vec<u8>)> {
+        if take(&mut self.owes_acks)
+            && let Some(uploads) = &mut self.uploads
+        {
+            uploads.send_acks(|(_, to), ack| {
+                self.ready.push((to.port().into(), encode(self.id, ack)));
+            });
+        }
+        let due = Vec::from_iter(self.pending.extract_if(.., |_, (time, _)| *time <= now));
+        for ((socket, _), (_, reply)) in due {
+            self.send(now, socket, &reply);
+        }
+        for (socket, sender) in self.senders.iter_mut().flatten() {
+            if sender.due().is_some_and(|due| due <= now) {
+                for mut packet in sender.take_packets(now) {
+                    self.ready.push((*socket, encode(self.id, &packet.part())));
+                }
             }
         }
-        let packets = self.sender.as_mut().map(|sender| sender.take_packets(now));
-        for mut packet in packets.unwrap_or_default() {
-            self.send_part(&packet.part());
-        }
-        std::mem::take(&mut self.ready)
+        take(&mut self.ready)
     }
 
-    pub fn receive(&mut self, now: Time, datagram: &[u8], has_leader: bool) {
+    pub fn receive(
+        &mut self,
+        now: Time,
+        (socket, datagram): (Socket, &[u8]),
+        has_leader: bool,
+        mut store: Option<&mut Store>,
+    ) {
         let request = match codec::decode_part(datagram, CLUSTER).unwrap() {
-            Some((_, _, part)) => self.receive_part(now, part),
+            Some((_, _, part)) => self.receive_part(now, socket, part),
             None => request(datagram),
         };
-        let Some(ClientRequest { client, xid, ask }) = request else {
-            return;
-        };
+        let Some(request) = request else { return };
+        if let Some(store) = &mut store {
+            store.record(socket, &request.ask);
+        }
+        let is_batch = matches!(request.ask, AnyAsk::Commands { .. } | AnyAsk::Reads(_));
+        if !(is_batch && self.is_old) {
+            self.handle(now, socket, request, has_leader, store);
+        }
+    }
+
+    fn handle(
+        &mut self,
+        now: Time,
+        socket: Socket,
+        ClientRequest { client, xid, ask }: ClientRequest<AnyAsk>,
+        has_leader: bool,
+        store: Option<&mut Store>,
+    ) {
         let is_admitted = [self.tag, NO_IDENTITY].contains(&((xid & TAG) >> 32));
-        let xid = (xid & !TAG) | (self.tag << 32);
-        match &mut self.sender {
+        let (xid, has_store) = ((xid & !TAG) | (self.tag << 32), store.is_some());
+        match self.sender(socket) {
+            Some(sender) if has_store && sender.answers(xid) => return sender.permit_handshake(),
             Some(sender) if xid & QUERY != 0 => sender.permit_handshake(),
             _ => self.latest_call = self.latest_call.max((client, xid)),
         }
-        if self.pending.contains_key(&xid) {
+        if self.pending.contains_key(&(socket, xid)) {
             return;
         }
         let (time, outcome) = if !is_admitted {
@@ -193,23 +253,39 @@ impl Node {
         } else if xid & QUERY == 0 {
             // Besides its calls, a client asks for the members with the number 0.
             self.first_admitted = self.first_admitted.or((xid as u32 != 0).then_some(now));
-            self.process(now, ask, has_leader)
-        } else if self.pending.contains_key(&(xid & !QUERY)) && self.leader.is_some() {
+            let is_read = matches!(ask, AnyAsk::Read(_) | AnyAsk::Reads(_));
+            let is_write = matches!(ask, AnyAsk::Session(_) | AnyAsk::Commands { .. });
+            match store {
+                Some(store) if is_write && self.leads() => {
+                    let host = self.id.0;
+                    store.append(now + self.work, Origin { host, socket, xid }, ask);
+                    (Time::NEVER, Outcome::Undecided)
+                }
+                Some(store) if is_read && has_leader => store.read(now + self.work, ask),
+                Some(_) if is_read || ask == AnyAsk::Members && !has_leader => {
+                    (self.held_reads).push((socket, ClientRequest { client, xid, ask }));
+                    (Time::NEVER, Outcome::Undecided)
+                }
+                _ => self.process(now, ask, has_leader),
+            }
+        } else if self.pending.contains_key(&(socket, xid & !QUERY)) && self.leader.is_some() {
             (now, Outcome::Busy)
         } else {
             (now, self.name_leader())
         };
-        self.pending.insert(
+        if is_admitted && time == now && matches!(outcome, Outcome::NotLeader { .. }) {
+            self.refused.insert(socket, (now, client, xid));
+        }
+        self.reply_at(time, socket, (client, xid), outcome);
+    }
+
+    fn reply_at(&mut self, at: Time, to: Socket, (client, xid): (u64, u64), outcome: Outcome) {
+        let reply = ClientReply {
+            client,
             xid,
-            (
-                time.max(self.stalls_until),
-                ClientReply {
-                    client,
-                    xid,
-                    outcome,
-                },
-            ),
-        );
+            outcome,
+        };
+        (self.pending.entry((to, xid))).or_insert((at.max(self.stalls_until), reply));
     }
 
     fn name_leader(&self) -> Outcome {
@@ -251,17 +327,8 @@ impl Node {
                 let session = 1000 * self.tag + self.opened;
                 Outcome::Session(SessionReply::Opened { session })
             }
-            AnyAsk::Session(SessionRequest::Call {
-                session,
-                sequence,
-                command,
-                ..
-            }) => {
+            AnyAsk::Session(SessionRequest::Call { session, .. }) => {
                 self.sessions.push(session);
-                if self.runs_scripts {
-                    let script = biglock::codec::decode(&command).unwrap();
-                    return self.run_script(now, (session, sequence), &script);
-                }
                 Outcome::Session(SessionReply::Done(answer))
             }
             AnyAsk::Session(_) => Outcome::Session(SessionReply::Closed),
@@ -269,14 +336,6 @@ impl Node {
             _ => Outcome::Changed,
         };
         (now + self.work, outcome)
-    }
-
-    /// A copy of a command gets the stored reply at once.
-    fn run_script(&mut self, now: Time, command: (u64, u64), script: &Script) -> (Time, Outcome) {
-        let is_copy = self.scripts.insert(command, script.number).is_some();
-        let ready = if is_copy { now } else { now + script.work };
-        let answer = vec![0; script.answer_length].into();
-        (ready, Outcome::Session(SessionReply::Done(answer)))
     }
 
     fn list_members(&self) -> Outcome {
@@ -291,52 +350,44 @@ impl Node {
     }
 
     /// Returns the request that this part completes.
-    fn receive_part(&mut self, now: Time, part: Part<'_>) -> Option<ClientRequest<AnyAsk>> {
+    fn receive_part(
+        &mut self,
+        now: Time,
+        socket: Socket,
+        part: Part<'_>,
+    ) -> Option<ClientRequest<AnyAsk>> {
         let piece = match part {
             Part::Piece(piece) => piece,
             Part::Greeting { number, length } => {
-                let buffer = 1 << 20;
-                self.send_part(&Part::GreetingReply {
+                let reply = Part::GreetingReply {
                     number,
                     length,
-                    buffer,
-                });
+                    buffer: 1 << 20,
+                };
+                self.ready.push((socket, encode(self.id, &reply)));
                 return None;
             }
             reply => {
-                self.sender.as_mut()?.on_reply(now, &reply);
+                self.sender(socket)?.on_reply(now, &reply);
                 return None;
             }
         };
-        if self.upload.0 != piece.transfer {
-            self.upload = (piece.transfer, Vec::new());
-        }
-        let size = usize::from(piece.size);
-        let is_next = piece.index as usize * size == self.upload.1.len();
-        if is_next {
-            self.upload.1.extend(piece.bytes);
-        }
-        self.send_part(&Part::Receipt(Ack {
-            transfer: piece.transfer,
-            copy: 1,
-            latest: piece.number,
-            next: self.upload.1.len().div_ceil(size) as u32,
-            bits: &[],
-        }));
-        let is_complete = is_next && self.upload.1.len() == piece.total as usize;
-        let content = is_complete.then(|| self.upload.1.clone())?;
-        match codec::decode_content(content, CLIENT, self.id).unwrap() {
+        self.owes_acks = true;
+        let new = || Reassembler::new(0, now.since(Time::ZERO).as_micros() as u32);
+        let from = (CLIENT, (address(0).ip(), socket as u16).into());
+        let content = self.uploads.get_or_insert_with(new).add(now, from, &piece);
+        match codec::decode_content(content.unwrap()?, CLIENT, self.id).unwrap() {
             Content::Request(request) => Some(request),
             other => panic!("{other:?}"),
         }
     }
 
-    fn send(&mut self, now: Time, reply: &ClientReply) {
+    fn send(&mut self, now: Time, socket: Socket, reply: &ClientReply) {
         let buffer = &mut [0; SAFE_DATAGRAM];
         if let Ok(datagram) = codec::encode_client_reply(buffer, CLUSTER, self.id, reply) {
-            return self.ready.push(datagram.into());
+            return self.ready.push((socket, datagram.into()));
         }
-        if let Some(sender) = &mut self.sender {
+        if let Some(sender) = self.sender(socket) {
             return sender.begin(now, reply);
         }
         if self.long_reply.replace(reply.xid) == Some(reply.xid) {
@@ -344,22 +395,22 @@ impl Node {
         }
         let content = codec::reply_content(reply);
         for (bytes, index) in content.chunks(FRAGMENT).zip(0..) {
-            self.send_part(&Part::Piece(Fragment {
+            let piece = Part::Piece(Fragment {
                 transfer: reply.xid,
                 number: index + 1,
                 total: content.len() as u32,
                 size: FRAGMENT as u16,
                 index,
                 bytes,
-            }));
+            });
+            self.ready.push((socket, encode(self.id, &piece)));
         }
     }
+}
 
-    fn send_part(&mut self, part: &Part<'_>) {
-        let buffer = &mut [0; SAFE_DATAGRAM];
-        let datagram = part.encode(buffer, CLUSTER, self.id, CLIENT).unwrap();
-        self.ready.push(datagram.into());
-    }
+fn encode(from: NodeId, part: &Part<'_>) -> Vec<u8> {
+    let buffer = &mut [0; SAFE_DATAGRAM];
+    part.encode(buffer, CLUSTER, from, CLIENT).unwrap().into()
 }
 
 /// The answer to a request for a backup: its whole length and a chunk, or an error.

@@ -25,10 +25,15 @@ impl Sender {
         }
     }
 
+    /// Whether the reply with this number is on its way.
+    pub fn answers(&self, xid: u64) -> bool {
+        self.xid == xid && self.fragments.is_busy()
+    }
+
     /// Begins to send this reply, unless it is on its way.
     pub fn begin(&mut self, now: Time, reply: &ClientReply) {
         self.permit_handshake();
-        if self.xid != reply.xid || !self.fragments.is_busy() {
+        if !self.answers(reply.xid) {
             (self.xid, self.lost_beginnings) = (reply.xid, 0);
             let content = codec::reply_content(reply);
             self.fragments.begin(now, content.into());

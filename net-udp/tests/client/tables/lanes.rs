@@ -1,0 +1,172 @@
+//! How a client uses its sockets, and what they share: the cluster, and the results of DNS lookups.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use biglock_udp::{ClientError, LastResponse};
+
+use super::ms;
+use super::network::{REMOTE, address, listing};
+use super::node::{NO_ADDRESS, Node, State};
+use super::world::{COMMAND, Plan, READ, TIMEOUT, World};
+
+/// Starts calls so far apart that each takes a lane of its own, if the earlier ones still run.
+fn start_apart(world: &mut World, plan: Plan, count: usize) -> Vec<usize> {
+    let start = |_| {
+        let call = world.start(plan);
+        world.run_for(ms(11));
+        call
+    };
+    (0..count).map(start).collect()
+}
+
+/// A client that can find its only node through DNS alone.
+fn with_host_name() -> World {
+    let (mut nodes, mut config) = (Node::cluster(&[2], 5, 2), listing(&[], TIMEOUT));
+    nodes.get_mut(&2).unwrap().members = vec![(2, NO_ADDRESS)];
+    config.addresses.push("two.test:1".parse().unwrap());
+    let mut world = World::new(nodes, config, 1);
+    let first = world.start(COMMAND);
+    world.expect_answers(&[first]);
+    world
+}
+
+#[test]
+fn a_lone_blocking_call_needs_no_second_socket_no_job_and_no_batch() {
+    let mut world = World::cold(1);
+    world.site().loss_percent = 20;
+    let result = world.spawn(|client| {
+        for (call, size) in [0, 2000, 20_000].repeat(4).into_iter().enumerate() {
+            client.call(COMMAND.sized(size, size).payload(call))?;
+            client.read(READ.sized(size, size).payload(call))?;
+        }
+        client.close()
+    });
+    world.run_for(10 * TIMEOUT);
+    result.try_recv().unwrap().unwrap();
+    assert_eq!((world.site().sockets.len(), world.jobs), (1, 0));
+    assert!(world.site().store().requests.iter().all(|it| !it.is_batch));
+}
+
+#[test]
+fn clones_stay_with_one_cluster_even_on_a_lane_that_has_not_run_yet() {
+    let mut world = World::new(Node::cluster(&[1], 5, 1), listing(&[1], TIMEOUT), 1);
+    let first = world.start(READ);
+    world.expect_answers(&[first]);
+    world.site().nodes = Node::cluster(&[1], 6, 1);
+    for kind in [READ, COMMAND] {
+        for call in start_apart(&mut world, kind.within(ms(500)), 3) {
+            let Some(ClientError::TimedOut { heard, .. }) = world.error(call) else {
+                panic!("call {call} has not timed out");
+            };
+            let is_named = *heard == LastResponse::OtherCluster(address(1));
+            assert!(is_named || kind.is_command, "{heard:?}");
+        }
+    }
+    assert_eq!(world.site().sockets.len(), 3);
+    assert_eq!(world.site().node(1).first_admitted, None);
+    world.finish();
+}
+
+#[test]
+fn of_two_lanes_that_reach_different_clusters_at_once_only_the_first_gets_an_answer() {
+    let mut world = World::new(Node::cluster(&[1], 5, 1), listing(&[1], TIMEOUT), 1);
+    world.site().set_delay(ms(50));
+    let first = world.start(READ.within(ms(1000)));
+    world.run_for(ms(60));
+    // The first answer is on its way when another cluster takes over the address.
+    world.site().nodes = Node::cluster(&[1], 6, 1);
+    let second = world.start(READ.within(ms(1000)));
+    world.expect_answers(&[first]);
+    world.expect_timeout(second);
+    world.finish();
+}
+
+#[test]
+fn during_a_dns_failure_every_lane_uses_the_last_known_addresses() {
+    let mut world = with_host_name();
+    world.site().dns_fails = true;
+    world.site().node(2).work = ms(200);
+    world.run_for(3 * TIMEOUT);
+    for kind in [READ, COMMAND] {
+        let calls = start_apart(&mut world, kind, 8);
+        world.expect_answers(&calls);
+        assert!(calls.iter().all(|call| world.latency(*call) < ms(220)));
+    }
+    let requests = world.site().store().requests.clone();
+    let sockets = BTreeSet::from_iter(requests.iter().map(|request| request.socket));
+    assert!(sockets.len() >= 8 && world.site().dns_queries > 1);
+    world.finish();
+}
+
+#[test]
+fn in_an_outage_many_callers_send_at_most_ten_times_the_usual_dns_queries() {
+    for seconds in [10, 60] {
+        for (state, dns_fails) in [(State::Silent, false), (State::Killed, true)] {
+            let mut world = with_host_name();
+            (world.site().node(2).state, world.site().dns_queries) = (state, 0);
+            world.site().dns_fails = dns_fails;
+            let until = world.now() + Duration::from_secs(seconds);
+            start_apart(&mut world, READ.within(ms(3000)), 6);
+            start_apart(&mut world, COMMAND, 10);
+            while let Some(call) = world.next_end(until) {
+                world.start(world.calls[call].plan);
+            }
+            let (queries, usual) = (world.site().dns_queries, seconds as usize / 10);
+            assert!(usual < queries && queries <= 10 * usual, "{queries}");
+            assert!(world.site().sockets.len() >= 16);
+        }
+    }
+}
+
+/// The large calls occupy 32 lanes for several round trips. Until the first reply shows that a
+/// result is large, its call counts as small, so it can cost other calls one round trip.
+#[test]
+fn a_large_command_or_result_holds_up_no_small_call() {
+    let (round_trip, large) = (ms(20), 30_000);
+    for kind in [COMMAND, READ] {
+        for plan in [kind.sized(large, 0), kind.sized(0, large)] {
+            let world = World::with_hosts(REMOTE, 1);
+            world.site().set_delay(round_trip / 2);
+            let mut world = world.warmed();
+            let (large, mut small) = (world.start_all([plan; 32]), world.start_all([kind; 3]));
+            while large.iter().any(|it| world.calls[*it].result.is_none()) {
+                small.extend(start_apart(&mut world, kind, 1));
+            }
+            world.expect_answers(&[&small[..], &large].concat());
+            let slowest = small.iter().map(|call| world.latency(*call)).max().unwrap();
+            assert!(slowest < round_trip * 5 / 2, "{plan:?}: {slowest:?}");
+            assert!(world.latency(large[0]) > 3 * round_trip, "{plan:?}");
+            world.finish();
+        }
+    }
+}
+
+#[test]
+fn if_no_socket_can_be_opened_calls_share_the_existing_one() {
+    let mut world = World::cold(1);
+    world.site().max_sockets = Some(1);
+    world.site().set_delay(ms(20));
+    let mut calls = Vec::new();
+    for plan in [
+        COMMAND,
+        READ,
+        COMMAND.sized(20_000, 0),
+        READ.sized(0, 20_000),
+    ] {
+        calls.extend(start_apart(&mut world, plan, 4));
+    }
+    let hurried = world.start(COMMAND.within(ms(5)));
+    assert!(!world.expect_timeout(hurried));
+    let members = world.spawn(|client| client.members()).try_recv().unwrap();
+    assert!(matches!(members, Err(ClientError::Socket(_))));
+    world.expect_answers(&calls);
+    assert!(world.jobs < 2 * calls.len(), "the client must not spin");
+
+    world.site().max_sockets = None;
+    world.run_for(ms(1000));
+    let calls = start_apart(&mut world, READ, 3);
+    world.expect_answers(&calls);
+    assert_eq!(world.site().sockets.len(), 3);
+    world.finish();
+}
