@@ -211,8 +211,7 @@ impl ClientLockState {
             self.pace_mut(plan.line.kind).last_sent = now;
         }
         if let Need::NewSession(former) = plan.need {
-            self.session.begin_change();
-            batch.new_session = Some(former);
+            (self.session.is_changing, batch.new_session) = (true, Some(former));
         } else if plan.line.kind == Kind::Command {
             self.number_commands(&mut batch);
         }

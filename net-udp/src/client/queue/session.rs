@@ -96,15 +96,6 @@ impl Session {
         }
     }
 
-    /// Records that a lane begins to open a session. Any former session takes no further command,
-    /// because the request to close it can run even if it times out.
-    pub(super) fn begin_change(&mut self) {
-        self.is_changing = true;
-        if let Some(former) = &mut self.open {
-            former.lives_until = Time::ZERO;
-        }
-    }
-
     /// How many commands may be in flight, if each reply is as large as the largest recent one.
     pub(super) fn max_in_flight(&self) -> usize {
         let reply = self.largest_reply.unwrap_or(UNKNOWN_REPLY) + BYTES_PER_REPLY;
