@@ -55,12 +55,14 @@ fn clones_stay_with_one_cluster_even_on_a_lane_that_has_not_run_yet() {
     world.expect_answers(&[first]);
     world.site().nodes = Node::cluster(&[1], 6, 1);
     for kind in [READ, COMMAND] {
-        for call in start_apart(&mut world, kind.within(ms(500)), 3) {
+        let mut calls = start_apart(&mut world, kind.within(ms(500)), 3);
+        // A command waits for the session meanwhile, and so times out in the queue.
+        calls.extend(kind.is_command.then(|| world.start(kind.within(ms(100)))));
+        for call in calls {
             let Some(ClientError::TimedOut { heard, .. }) = world.error(call) else {
                 panic!("call {call} has not timed out");
             };
-            let is_named = *heard == LastResponse::OtherCluster(address(1));
-            assert!(is_named || kind.is_command, "{heard:?}");
+            assert_eq!(*heard, LastResponse::OtherCluster(address(1)));
         }
     }
     assert_eq!(world.site().sockets.len(), 3);
@@ -80,6 +82,64 @@ fn of_two_lanes_that_reach_different_clusters_at_once_only_the_first_gets_an_ans
     world.expect_answers(&[first]);
     world.expect_timeout(second);
     world.finish();
+}
+
+#[test]
+fn a_lane_with_old_knowledge_does_not_erase_the_members() {
+    let mut world = World::new(Node::cluster(&[1, 2, 3], 5, 1), listing(&[1], TIMEOUT), 1);
+    world.site().detains.insert(0);
+    let unanswered = world.start(READ.within(ms(500)));
+    for _ in 0..3 {
+        let learning = start_apart(&mut world, READ, 1);
+        world.expect_answers(&learning);
+    }
+    // Shortly before its deadline, the first lane hears from node 1, and so has news to share.
+    world.run_for(ms(400));
+    world.site().depose(0, State::Killed);
+    world.site().elect(2);
+    world.expect_timeout(unanswered);
+    let next = world.start(READ);
+    world.expect_answers(&[next]);
+}
+
+#[test]
+fn a_request_for_one_node_does_not_draw_other_calls_to_it() {
+    let mut world = World::warm();
+    world.site().node(2).state = State::Silent;
+    let snapshot = world.spawn(|client| client.with_timeout(ms(50)).snapshot(2));
+    world.run_for(ms(100));
+    snapshot.try_recv().unwrap().unwrap_err();
+    let next = world.start(COMMAND);
+    world.expect_answers(&[next]);
+    assert!(world.latency(next) < ms(4), "{:?}", world.latency(next));
+}
+
+#[test]
+fn a_command_that_times_out_just_before_its_batch_leaves_is_not_sent() {
+    let mut world = with_host_name().warmed();
+    world.run_for(2 * TIMEOUT);
+    world.site().dns_stall = ms(3);
+    let calls = world.start_all([COMMAND.within(ms(3)), COMMAND]);
+    assert!(!world.expect_timeout(calls[0]));
+    world.expect_answers(&calls[1..]);
+    assert_eq!(world.appends(&calls), [0, 1]);
+    world.finish();
+}
+
+#[test]
+fn a_node_that_is_slow_without_load_still_gets_many_calls_at_once() {
+    let world = World::with_hosts(REMOTE, 1);
+    world.site().set_delay(ms(150));
+    let mut world = world.warmed();
+    let (plan, until) = (COMMAND.within(ms(1000)), world.now() + ms(6000));
+    world.start_all([plan; 200]);
+    let mut answered = 0;
+    while let Some(call) = world.next_end(until) {
+        answered += usize::from(world.error(call).is_none());
+        world.start(plan);
+    }
+    // With 32 calls at once, 20 round trips would give 640 answers.
+    assert!(answered > 2000, "{answered}");
 }
 
 #[test]

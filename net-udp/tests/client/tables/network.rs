@@ -110,6 +110,8 @@ pub struct Site {
     lookups: VecDeque<NodeAddress>,
     pub dns_queries: usize,
     pub dns_fails: bool,
+    /// How long the thread that begins a lookup is held up, as on a busy machine.
+    pub dns_stall: Duration,
 }
 
 impl Site {
@@ -430,6 +432,10 @@ impl HostLookups for Network {
         let mut site = self.site();
         site.lookups.push_back(name.clone());
         site.dns_queries += 1;
+        let stall = site.dns_stall;
+        if !stall.is_zero() {
+            site.pause(stall);
+        }
     }
 
     fn next(&self, wait: Duration) -> Option<(NodeAddress, io::Result<Vec<SocketAddr>>)> {
