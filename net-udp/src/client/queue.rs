@@ -9,6 +9,7 @@
 mod admission;
 pub(super) mod batches;
 pub(super) mod calls;
+pub(super) mod closing;
 pub(super) mod host_table;
 pub(super) mod lanes;
 mod pace;
@@ -18,7 +19,7 @@ pub(super) mod workers;
 use std::time::Duration;
 
 use biglock::Time;
-use biglock::lock::{Guarded, Promise, opaque_debug};
+use biglock::lock::{Guarded, opaque_debug};
 use fastrand::Rng;
 
 use super::config::ClientConfig;
@@ -27,6 +28,7 @@ use super::lane::Lane;
 use admission::Admission;
 use batches::Batch;
 use calls::{Calls, Kind, UserCall};
+use closing::Closer;
 use host_table::HostTable;
 use lanes::{Lanes, Loan};
 use pace::Pace;
@@ -64,7 +66,7 @@ pub struct ClientLockState {
     pub(super) workers: Workers,
     pub(super) phase: Phase,
     closers: Vec<Closer>,
-    /// Set if detached calls were given up while the client was closing.
+    /// Set if the cluster has stopped answering while the client was closing.
     given_up: Option<ClientError>,
     /// Whether the log has reported a call that was refused without anybody seeing the error.
     pub(super) has_reported_refusal: bool,
@@ -108,22 +110,6 @@ pub(super) struct Effects {
     pub(super) summons: Option<Summons>,
     pub(super) failed: Vec<(UserCall, ClientError)>,
     pub(super) discarded: Vec<Box<dyn Send>>,
-}
-
-/// A caller of `close`.
-pub(super) struct Closer {
-    pub(super) timeout: Duration,
-    pub(super) result: Promise<Result<(), ClientError>>,
-}
-
-/// What the thread that closes the session needs.
-pub(super) struct Closing {
-    pub(super) session: Option<u64>,
-    pub(super) loan: Loan,
-    /// How long to wait for the cluster's reply. `None` if nobody has called `close`.
-    pub(super) timeout: Option<Duration>,
-    /// The error for `close` if calls were given up, because the cluster does not answer.
-    pub(super) given_up: Option<ClientError>,
 }
 
 impl LineId {
@@ -198,8 +184,8 @@ impl ClientLockState {
         &mut self.paces[kind as usize]
     }
 
-    /// Queues the call of a future, or refuses it. Returns the call's ID.
-    pub(super) fn start_async(&mut self, call: UserCall) -> u64 {
+    /// Queues the call of a future, and returns its ID. Returns `None` if the call is refused.
+    pub(super) fn start_async(&mut self, call: UserCall) -> Option<u64> {
         let bytes = |line: &Line| line.calls.bytes() + CALL_OVERHEAD * line.calls.len();
         let queued = self.lines.iter().map(bytes).sum::<usize>();
         let is_full = queued + call.size() + CALL_OVERHEAD > MAX_QUEUED_BYTES;
@@ -218,22 +204,22 @@ impl ClientLockState {
         is_first.then(|| self.take_from(id))?
     }
 
-    fn start(&mut self, mut call: UserCall, refusal: Option<ClientError>) -> u64 {
+    fn start(&mut self, mut call: UserCall, refusal: Option<ClientError>) -> Option<u64> {
         self.next_id += 1;
         (call.id, call.begun, call.deadline) = (self.next_id, self.now, self.now + call.timeout);
         let is_closed = self.phase != Phase::Open;
         if let Some(why) = is_closed.then_some(ClientError::Closed).or(refusal) {
             self.effects.failed.push((call, why));
-        } else {
-            let line = self.line_mut(LineId::of(&call));
-            // An empty queue means that any overload is over.
-            if line.calls.is_empty() {
-                line.admission = Admission::INITIAL;
-            }
-            line.newest = call.begun;
-            line.calls.insert(call);
+            return None;
         }
-        self.next_id
+        let line = self.line_mut(LineId::of(&call));
+        // An empty queue means that any overload is over.
+        if line.calls.is_empty() {
+            line.admission = Admission::INITIAL;
+        }
+        line.newest = call.begun;
+        line.calls.insert(call);
+        Some(self.next_id)
     }
 
     /// Handles a dropped future. If its call is queued and has not been sent, the call is either
@@ -257,25 +243,6 @@ impl ClientLockState {
             while let Some(call) = self.lines[index].calls.pop_expired(self.now) {
                 self.fail_queued(call);
             }
-        }
-    }
-
-    /// Handles a whole timeout in which no batch got a reply. Each detached call would wait for a
-    /// timeout of its own, which could keep a closing client for hours, so these calls fail now.
-    fn on_outage(&mut self) {
-        if self.phase != Phase::Draining {
-            return;
-        }
-        let lines = self.lines.iter_mut();
-        if let Some(timeout) = lines
-            .filter_map(|it| it.calls.expire_detached(self.now))
-            .max()
-        {
-            self.given_up = Some(ClientError::TimedOut {
-                timeout,
-                heard: self.last_heard,
-                may_have_run: false,
-            });
         }
     }
 
@@ -319,48 +286,6 @@ impl ClientLockState {
             _ => self.lanes.take_back(lane),
         };
         (self.effects.discarded).extend(surplus.map(|lane| lane as Box<dyn Send>));
-    }
-
-    /// Refuses new calls from now on. `closer` is told when the session has been closed, and is
-    /// returned if that has already happened.
-    pub(super) fn begin_closing(&mut self, closer: Option<Closer>) -> Option<Closer> {
-        if self.phase == Phase::Closed {
-            return closer;
-        }
-        self.phase = self.phase.max(Phase::Draining);
-        self.closers.extend(closer);
-        None
-    }
-
-    /// Whether all calls have ended. For a caller of `close`, that includes the delivery of their
-    /// results.
-    fn may_close_session(&self) -> bool {
-        let is_idle = |line: &Line| line.calls.is_empty() && line.requests == 0;
-        self.phase == Phase::Draining
-            && self.lines.iter().all(is_idle)
-            && (self.closers.is_empty() || self.workers.busy == 0)
-    }
-
-    pub(super) fn has_no_closer(&self) -> bool {
-        self.closers.is_empty()
-    }
-
-    pub(super) fn take_closing(&mut self) -> Option<Closing> {
-        self.may_close_session().then(|| {
-            self.phase = Phase::ClosingSession;
-            Closing {
-                session: self.session.open.take().map(|open| open.id),
-                loan: self.lanes.lend(),
-                given_up: self.given_up.take(),
-                timeout: self.closers.iter().map(|closer| closer.timeout).max(),
-            }
-        })
-    }
-
-    /// Ends the client, and returns the callers of `close`.
-    pub(super) fn finish_closing(&mut self) -> Vec<Closer> {
-        self.phase = Phase::Closed;
-        std::mem::take(&mut self.closers)
     }
 
     /// When the watcher has work. `Time::ZERO` means now.

@@ -8,8 +8,9 @@ use biglock::{Outside, Time};
 
 use super::lane::{batch, sessions};
 use super::queue::batches::Batch;
+use super::queue::closing::Closing;
 use super::queue::lanes::Loan;
-use super::queue::{ClientLockState, Closing, Phase, Waiter};
+use super::queue::{ClientLockState, Phase, Waiter};
 use super::shared::Shared;
 
 /// Work that needs a lane.
@@ -99,9 +100,8 @@ opaque_debug!(Job);
 impl ManualThreads {
     /// Becomes the watcher for good, so that the client starts no thread.
     pub(super) fn new(shared: Shared) -> ManualThreads {
-        let claim = |state: &mut ClientLockState| state.workers.has_watcher = true;
         shared.enter(&mut Outside::caller(), "watch by hand", |state| {
-            claim(state)
+            state.workers.has_watcher = true;
         });
         ManualThreads(shared)
     }

@@ -81,7 +81,8 @@ pub(super) enum CallFuture {
 pub(super) struct PendingCall {
     /// `None` once the call has ended.
     shared: Option<Shared>,
-    id: u64,
+    /// `None` if the call was refused at its start.
+    id: Option<u64>,
     result: OneshotReceiver<CallResult>,
     was_polled: bool,
 }
@@ -91,7 +92,11 @@ impl CallFuture {
         CallFuture::Ready(Some(Box::new(result)))
     }
 
-    pub(super) fn pending(shared: Shared, id: u64, result: OneshotReceiver<CallResult>) -> Self {
+    pub(super) fn pending(
+        shared: Shared,
+        id: Option<u64>,
+        result: OneshotReceiver<CallResult>,
+    ) -> Self {
         CallFuture::Pending(PendingCall {
             shared: Some(shared),
             id,
@@ -122,19 +127,18 @@ impl Drop for PendingCall {
         let Some(shared) = &self.shared else {
             return;
         };
-        let mut refusal = None;
-        if !self.was_polled
-            && let Poll::Ready(Some(Err(why @ (ClientError::Closed | ClientError::QueueFull)))) =
-                Pin::new(&mut self.result).poll(&mut Context::from_waker(Waker::noop()))
-        {
-            refusal = Some(why);
-        }
-        let unreported = shared.enter(&mut Outside::caller(), "drop a future", |state| {
-            state.abandon(self.id, self.was_polled);
-            refusal.filter(|_| !std::mem::replace(&mut state.has_reported_refusal, true))
+        let is_first_loss = shared.enter(&mut Outside::caller(), "drop a future", |state| {
+            let Some(id) = self.id else {
+                return !std::mem::replace(&mut state.has_reported_refusal, true);
+            };
+            state.abandon(id, self.was_polled);
+            false
         });
-        if let Some(why) = unreported {
-            tracing::warn!("a call that nobody awaits was refused, and has not run: {why}");
+        if is_first_loss {
+            tracing::warn!(
+                "a call that nobody awaits has not run, because its client is closed or has a full \
+                 queue: start calls before `close`, and await earlier calls before you start more"
+            );
         }
     }
 }

@@ -13,8 +13,9 @@ use super::future::{CallFuture, ClientFuture, Mode, PANICKED};
 use crate::client::config::ClientConfig;
 use crate::client::error::ClientError;
 use crate::client::lane::system::ClientSystem;
+use crate::client::queue::ClientLockState;
 use crate::client::queue::calls::{Kind, UserCall};
-use crate::client::queue::{ClientLockState, Closer};
+use crate::client::queue::closing::Closer;
 use crate::client::shared::Shared;
 use crate::client::threads::{ManualThreads, Work};
 

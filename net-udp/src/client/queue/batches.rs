@@ -283,8 +283,8 @@ impl ClientLockState {
             (self.last_answer, self.last_heard) = (Some(now), LastResponse::Nothing);
         } else if let Some(heard) = report.heard {
             self.last_heard = heard;
-            if took >= timeout && self.last_answer <= Some(batch.taken) {
-                self.on_outage();
+            if self.last_answer <= Some(batch.taken) {
+                self.on_outage(took);
             }
         }
 

@@ -157,9 +157,11 @@ impl Calls {
         Some(self.release(call))
     }
 
-    /// Ends the wait of the detached calls at `now`. Returns the timeout of one of them.
-    pub(super) fn expire_detached(&mut self, now: Time) -> Option<Duration> {
-        let is_waiting = |_: &Place, call: &mut UserCall| call.is_detached && call.deadline > now;
+    /// Makes `now` the deadline of the detached calls whose timeout is at most `longest`. Returns the
+    /// timeout of one of them.
+    pub(super) fn expire_detached(&mut self, now: Time, longest: Duration) -> Option<Duration> {
+        let is_waiting =
+            |_: &Place, call: &mut UserCall| call.is_detached && call.timeout <= longest;
         let detached = Vec::from_iter(self.by_place.extract_if(.., is_waiting));
         let timeout = detached.first().map(|(_, call)| call.timeout);
         for (_, call) in detached {

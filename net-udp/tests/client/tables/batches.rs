@@ -153,6 +153,35 @@ fn if_the_session_expires_within_a_batch_only_sent_calls_are_in_doubt() {
 }
 
 #[test]
+fn while_a_client_closes_a_short_timeout_of_one_call_costs_no_other_call() {
+    let mut world = World::cold(1);
+    set_all(&world, State::Hidden);
+    let hasty = world.start(READ.within(ms(50)));
+    let unawaited = Vec::from_iter((0..10).map(|_| world.start_unpolled(COMMAND)));
+    world.futures.retain(|call, _| *call == hasty);
+    let closed = world.client().close_async();
+    world.run_for(ms(500));
+    set_all(&world, State::Runs);
+    world.run_for(TIMEOUT);
+    block_on(closed).unwrap();
+    assert_eq!(world.appends(&unawaited), [1; 10]);
+}
+
+#[test]
+fn close_fails_if_a_new_client_cannot_send_its_only_call() {
+    let mut world = World::cold(1);
+    set_all(&world, State::Hidden);
+    world.start_unpolled(COMMAND);
+    world.futures.clear();
+    let closed = world.client().close_async();
+    world.run_for(2 * TIMEOUT);
+    assert!(matches!(
+        block_on(closed),
+        Err(ClientError::TimedOut { .. })
+    ));
+}
+
+#[test]
 fn if_one_deadline_passes_only_that_caller_fails_and_nothing_is_appended_again() {
     for kind in [COMMAND, READ] {
         for position in 0..4 {

@@ -93,7 +93,8 @@ fn limits(world: &World) {
     world.explore();
     let (mut node, id) = (Single::new(world, config(2, false)), world.choose([0, 1]));
     let (short, ms) = (&[0; 600][..], Duration::from_millis(1));
-    let begin = |node: &mut Single, source| node.fragment(source, fragment(1, short, 256, 0));
+    let large = vec![0; 100_000];
+    let begin = |node: &mut Single, source| node.fragment(source, fragment(1, &large, 256, 0));
     match world.choose(["memory", "sources", "ack"]) {
         "memory" => fill_memory(&mut node, id),
         "sources" => {
@@ -133,7 +134,7 @@ fn limits(world: &World) {
 }
 
 /// Fills the reassembly memory with incomplete messages from many senders, using ever smaller
-/// fragments. Then checks that the oldest transfer can still continue.
+/// fragments. Then checks that a small transfer and the oldest one can still continue.
 fn fill_memory(node: &mut Single, id: u64) {
     const SIZE: usize = 60_000;
     let content = vec![0; 16 << 20];
@@ -153,6 +154,10 @@ fn fill_memory(node: &mut Single, id: u64) {
     for (port, size) in (11..).zip([SIZE, 4000, 256].map(|size| [size; 20]).concat()) {
         send(port, content.len(), size, 0);
     }
+    assert!(
+        (0..12).all(|index| send(100, 48_000, 4000, index)),
+        "large transfers keep out a small one"
+    );
     assert!(
         (1..last).all(|index| send(0, content.len(), SIZE, index)),
         "the first sender waits for memory"
