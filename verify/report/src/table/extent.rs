@@ -13,7 +13,7 @@ pub(crate) enum Extent {
     /// A fixed list of inputs, faults or scenarios, each run with only one thread interleaving.
     CaseList,
     /// Every order of messages within the bounds of an exploration, or every interleaving within a
-    /// preemption bound.
+    /// bound on preemptions or threads.
     Bounded,
     /// Random scenarios, each on one schedule.
     Sample,
@@ -32,13 +32,15 @@ pub const NOT_COMPARED: &str = "some races are exempt from the comparison";
 /// The restrictions that models deliberately put on their searches, each with the resulting
 /// `Extent`. Any other restriction makes a search `Partial`. A restriction is matched by the start
 /// of its description, which is stable because it is a key in the `--json` output.
-const DESIGNED_LIMITS: [(&str, Extent); 7] = [
+const DESIGNED_LIMITS: [(&str, Extent); 9] = [
     ("the search stops when each racing thread", Extent::OnePhase),
     ("the search runs from one wake-up", Extent::OnePhase),
     ("the search of small nodes covers one", Extent::OnePhase),
+    ("the search ends with the callers", Extent::OnePhase),
     (NOT_COMPARED, Extent::OnePhase),
     ("the threads of a small node run in one", Extent::CaseList),
     ("the search tries at most two preemptions", Extent::Bounded),
+    ("the client cannot start all the threads", Extent::Bounded),
     ("a fixed sample of random scenarios", Extent::Sample),
 ];
 

@@ -9,8 +9,6 @@ use crate::output::words::{many, that_hold, thousands};
 const OUTSIDE_THE_PHASE: &str =
     "    Before and after that phase, the threads run in one fixed order.";
 
-const WITHIN_THE_BOUND: &str = "    Their searches try at most two preemptions in each race.";
-
 fn total(rows: &[&ModelRow]) -> u64 {
     rows.iter().map(|row| row.searched.count()).sum()
 }
@@ -77,7 +75,8 @@ fn sentence(rows: &[&ModelRow], what: &str, how: &str, unit: &str, end: &str) ->
 }
 
 /// Returns the lines of the verdict on loom searches. Groups the rows by how complete their
-/// searches were, and writes one sentence per group. For partial searches, also lists the reasons.
+/// searches were, and writes one sentence per group. Also lists the limits of the bounded and the
+/// partial searches.
 ///
 /// `what` is the noun for a row, such as "model". `caveat` is a clause that limits the claim of
 /// every sentence. `end` is appended to the sentence about the complete searches.
@@ -97,19 +96,18 @@ pub fn of_threads(rows: &[&ModelRow], what: &str, caveat: &str, end: &str) -> Ve
         lines.extend(sentence(&rows, noun, &how, "execution", end));
         match extent {
             Extent::OnePhase => lines.push(OUTSIDE_THE_PHASE.into()),
-            Extent::Bounded => lines.push(WITHIN_THE_BOUND.into()),
-            Extent::Partial => lines.extend(reasons(&rows, what)),
+            Extent::Bounded | Extent::Partial => lines.extend(reasons(&rows, extent, what)),
             _ => {}
         }
     }
     lines
 }
 
-/// Explains why these searches were only partial, with one indented line per reason.
-fn reasons(rows: &[&ModelRow], what: &str) -> Vec<String> {
+/// Lists the limits that give these searches their `extent`, with one indented line per limit.
+fn reasons(rows: &[&ModelRow], extent: Extent, what: &str) -> Vec<String> {
     let mut limits: BTreeMap<&str, usize> = BTreeMap::new();
     for limit in rows.iter().flat_map(|row| row.bounds.keys()) {
-        if Extent::with_limit(limit) == Extent::Partial {
+        if Extent::with_limit(limit) == extent {
             *limits.entry(limit).or_default() += 1;
         }
     }
@@ -345,7 +343,25 @@ mod tests {
         let expected = [
             "1 of 1 model holds in every interleaving: 50,000 executions, no bound.",
             "1 of 1 model holds within the stated bounds: 50,000 executions.",
-            WITHIN_THE_BOUND,
+            "    Here, the search tries at most two preemptions.",
+        ];
+        assert_eq!(verdict(&rows, false), expected);
+    }
+
+    #[test]
+    fn each_bound_is_claimed_only_for_the_models_that_have_it() {
+        let limits = [
+            "the search tries at most two preemptions",
+            "the client cannot start all the threads that it wants",
+        ];
+        let rows = limits.map(|limit| ModelRow {
+            bounds: [(limit.into(), 1)].into(),
+            ..row("a", "threads")
+        });
+        let expected = [
+            "2 of 2 models hold within the stated bounds: 100,000 executions.",
+            "    In 1 of these 2 models, the client cannot start all the threads that it wants.",
+            "    In 1 of these 2 models, the search tries at most two preemptions.",
         ];
         assert_eq!(verdict(&rows, false), expected);
     }
