@@ -1,4 +1,4 @@
-//! Runs a new client's [poll of its servers](crate::client::call::cluster_poll) during its first call.
+//! Runs a new client's [poll of its servers](super::cluster_poll) during its first call.
 //!
 //! So that a healthy cluster answers no later, a harmless request leaves together with the poll,
 //! and only its reply waits for the result. Any other request is sent after the result.

@@ -36,8 +36,8 @@ pub(crate) struct Timers {
     short_reads: ReplyTimer,
 }
 
-/// The measurements of a completed call with a batch or an unfragmented request, used to adapt the retry
-/// timers.
+/// The measurements of a completed call with a batch or an unfragmented request, used to adapt the
+/// retry timers.
 pub(crate) struct Answered {
     /// The time from the start of the call until the reply began to arrive.
     pub(crate) time: Duration,

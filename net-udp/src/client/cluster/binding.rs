@@ -2,9 +2,9 @@
 //! does no I/O.
 //!
 //! Requests and replies carry a *tag*, a short form of the cluster's identity. A new client first
-//! [chooses](crate::client::call::cluster_poll) among the clusters of its servers. It *binds* to a tag as soon as
-//! the chosen cluster shows a leader. From then on, other clusters refuse its requests, for the
-//! rest of the client's life.
+//! [chooses](crate::client::call::cluster_poll) among the clusters of its servers. It *binds* to
+//! a tag as soon as the chosen cluster shows a leader. From then on, other clusters refuse its
+//! requests, for the rest of the client's life.
 
 use std::net::SocketAddr;
 

@@ -157,8 +157,8 @@ impl Calls {
         Some(self.release(call))
     }
 
-    /// Makes `now` the deadline of the detached calls whose timeout is at most `longest`. Returns the
-    /// timeout of one of them.
+    /// Makes `now` the deadline of the detached calls whose timeout is at most `longest`. Returns
+    /// the timeout of one of them.
     pub(super) fn expire_detached(&mut self, now: Time, longest: Duration) -> Option<Duration> {
         let is_waiting =
             |_: &Place, call: &mut UserCall| call.is_detached && call.timeout <= longest;

@@ -54,8 +54,8 @@ pub struct Load {
 struct Shared {
     clock: Clock,
     keys: u64,
-    /// The `KvClient` that all threads use, if they share one. The first thread connects it, because
-    /// a socket belongs to the network namespace of the thread that opens it.
+    /// The `KvClient` that all threads use, if they share one. The first thread connects it,
+    /// because a socket belongs to the network namespace of the thread that opens it.
     common: Option<OnceLock<KvClient>>,
     round: Mutex<Arc<Round>>,
     counts: Mutex<Counts>,
