@@ -12,13 +12,15 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-/// The size of each node's disk, in MiB.
-const SIZE: u64 = 96;
+/// The smallest size of a node's disk, in MiB. A small disk is quick to fill and to copy.
+const MIN_SIZE: u64 = 96;
 
 /// All disks.
 pub struct Disks {
     /// The tmpfs directory that holds each disk's mount point and ext4 image.
     folder: PathBuf,
+    /// The size of each disk, in MiB.
+    size: u64,
     /// The reason why ext4 images are unavailable, or `None` if they work.
     pub no_images: Option<String>,
 }
@@ -45,13 +47,16 @@ pub enum Stall {
 
 impl Disks {
     /// Mounts a tmpfs on `folder`, which must be empty, and tests whether ext4 images can be used.
-    pub fn new(folder: &Path) -> anyhow::Result<Disks> {
-        let size = format!("size={}M", SIZE * 24);
+    /// More `clients` write more between two snapshots, so they get larger disks.
+    pub fn new(folder: &Path, clients: u16) -> anyhow::Result<Disks> {
+        let size = MIN_SIZE.max(u64::from(clients) / 2);
+        let total = format!("size={}M", size * 24);
         run(Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &size, "faults"])
+            .args(["-t", "tmpfs", "-o", &total, "faults"])
             .arg(folder))?;
         let mut disks = Disks {
             folder: folder.into(),
+            size,
             no_images: None,
         };
         disks.no_images = disks.create(0).err().map(|error| format!("{error:#}"));
@@ -64,7 +69,7 @@ impl Disks {
         fs::create_dir(&mount).with_context(|| format!("cannot create {}", mount.display()))?;
         if self.no_images.is_some() {
             run(Command::new("mount")
-                .args(["-t", "tmpfs", "-o", &format!("size={SIZE}M"), "disk"])
+                .args(["-t", "tmpfs", "-o", &format!("size={}M", self.size), "disk"])
                 .arg(&mount))?;
             let (image, staller) = (None, None);
             return Ok(Disk {
@@ -75,7 +80,7 @@ impl Disks {
         }
         let image = self.folder.join(format!("image-{node}"));
         let file = File::create(&image)?;
-        file.set_len(SIZE << 20)?;
+        file.set_len(self.size << 20)?;
         run(Command::new("mkfs.ext4")
             .args(["-q", "-F", "-m", "0"])
             .arg(&image))?;

@@ -82,7 +82,7 @@ impl Run {
         fs::create_dir_all(&logs)
             .with_context(|| format!("cannot create the folder {}", logs.display()))?;
         let logs = logs.canonicalize()?;
-        let disks = Disks::new(scratch.path())?;
+        let disks = Disks::new(scratch.path(), args.clients)?;
         println!(
             "{} nodes, {} clients, --seed {seed}",
             args.nodes, args.clients
