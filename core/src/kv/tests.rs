@@ -9,9 +9,10 @@ use std::io::{self, Write};
 
 use super::snapshot::BLOCK;
 use super::*;
-use crate::Time;
+use crate::{Term, Time};
 
 const AT: Applied = Applied {
+    term: Term(1),
     index: 1,
     time: Time::ZERO,
 };

@@ -6,7 +6,7 @@ use std::fmt;
 use std::io::Read;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use biglock::{Applied, Bookmark, BoxError, Bytes, FrozenState, RestoreError, StateMachine};
+use biglock::{Applied, Bookmark, BoxError, Bytes, FrozenState, RestoreError, StateMachine, Time};
 
 /// The maximum number of applied batches that are not yet fsynced, and that a crash can undo.
 pub const UNSYNCED: usize = 3;
@@ -126,6 +126,10 @@ where
 
     fn try_apply(&mut self, at: Applied, command: &[u8]) -> Result<Bytes, BoxError> {
         self.machine.try_apply(at, command)
+    }
+
+    fn next_deadline(&mut self) -> Result<Option<(Time, Bytes)>, BoxError> {
+        self.machine.next_deadline()
     }
 
     fn is_instant(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use biglock::lock::{Guarded, Monitor, Observer, Outside, Step};
-use biglock::{Applied, Bookmark, BoxError, NodeId, RestoreError, StateMachine};
+use biglock::{Applied, Bookmark, BoxError, NodeId, RestoreError, StateMachine, Time};
 use biglock_verify_report::diagram::FIRST_MONITOR;
 use bytes::Bytes;
 
@@ -154,6 +154,10 @@ impl StateMachine for JudgedMachine {
 
     fn end_batch(&mut self, bookmark: &Bookmark) -> Result<(), BoxError> {
         self.call(|machine| machine.end_batch(bookmark))
+    }
+
+    fn next_deadline(&mut self) -> Result<Option<(Time, Bytes)>, BoxError> {
+        self.call(|machine| machine.next_deadline())
     }
 
     fn is_instant(&self) -> bool {
