@@ -30,7 +30,7 @@ impl Command for Vote {
     type Reply = u64;
 }
 
-/// The first version, unchanged. It runs until the upgrade, and replays the log from before.
+/// The first version, unchanged. It runs and answers until the upgrade, and replays the older log.
 mod v1 {
     use super::*;
 
@@ -46,12 +46,26 @@ mod v1 {
             *count
         }
     }
+
+    #[derive(Serialize, Deserialize)]
+    pub(super) enum Query {
+        Count(String),
+    }
+
+    impl Queryable for Votes {
+        type Query = Query;
+        type Answer = u64;
+
+        fn query(&self, Query::Count(name): Query) -> u64 {
+            self.0.get(&name).copied().unwrap_or(0)
+        }
+    }
 }
 
-/// The second version also keeps the total.
+/// The second version also keeps the total, and leaves the rest to the first.
 #[derive(Serialize, Deserialize)]
 struct Votes {
-    counts: BTreeMap<String, u64>,
+    counts: v1::Votes,
     total: u64,
 }
 
@@ -59,17 +73,15 @@ impl State for Votes {
     const VERSION: u16 = 2;
     type Command = Vote;
 
-    fn apply(&mut self, _: Applied, Vote(name): Vote) -> u64 {
-        let count = self.counts.entry(name).or_default();
-        *count += 1;
+    fn apply(&mut self, at: Applied, vote: Vote) -> u64 {
         self.total += 1;
-        *count
+        self.counts.apply(at, vote)
     }
 }
 
 impl From<v1::Votes> for Votes {
-    fn from(v1::Votes(counts): v1::Votes) -> Votes {
-        let total = counts.values().sum();
+    fn from(counts: v1::Votes) -> Votes {
+        let total = counts.0.values().sum();
         Votes { counts, total }
     }
 }
@@ -87,7 +99,7 @@ impl Queryable for Votes {
 
     fn query(&self, query: Query) -> u64 {
         match query {
-            Query::Count(name) => self.counts.get(&name).copied().unwrap_or(0),
+            Query::Count(name) => self.counts.query(v1::Query::Count(name)),
             Query::Total => self.total,
         }
     }

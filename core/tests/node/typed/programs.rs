@@ -76,7 +76,7 @@ pub fn first_and_second() -> Typed<second::Journal> {
 }
 
 /// The only node of a cluster, once it has applied its log, or the reason why it has stopped.
-pub fn alone<S: Journal>(
+pub fn alone<S: State + 'static>(
     storage: impl Storage + 'static,
     state: Typed<S>,
 ) -> Result<TypedNode<S>, String> {

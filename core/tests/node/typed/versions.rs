@@ -78,6 +78,19 @@ fn an_upgrade_may_pass_over_a_version() {
 }
 
 #[test]
+fn a_task_can_upgrade() {
+    let node = alone(used_storage(), first_and_second()).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    let runtime = runtime.unwrap();
+    let upgrade = || runtime.block_on(runtime.spawn(node.upgrade_async()));
+    upgrade().unwrap().unwrap();
+    let refund = node.propose(&second::Order::Refund(2)).unwrap();
+    refund.wait().unwrap();
+    node.node().shutdown().unwrap();
+    assert!(matches!(upgrade().unwrap(), Err(TypedError::Propose(_))));
+}
+
+#[test]
 fn a_new_cluster_starts_with_the_latest_version() {
     for (state, lines) in [
         (first_and_second(), "to 2, Refund(1)@2"),
@@ -232,12 +245,6 @@ fn commands_run_while_a_read_converts_the_state() {
             begun.send(()).unwrap();
             let _ = release.recv();
             Count(journal.0.len())
-        }
-    }
-
-    impl super::programs::Journal for Count {
-        fn lines(&self) -> &[String] {
-            &[]
         }
     }
 

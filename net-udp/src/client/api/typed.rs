@@ -121,8 +121,17 @@ impl<S: State> TypedClient<S> {
     /// # Errors
     /// [`TypedError::NotUpgraded`], or if there is no reply. It is always safe to call it again.
     pub fn upgrade(&self) -> Result<(), TypedClientError> {
-        let reply = self.client.call(typed::encode_upgrade(S::VERSION))?;
-        Ok(typed::decode_upgrade(&reply)?)
+        let request = Ok(typed::encode_upgrade(S::VERSION));
+        Mode::block(|mode| self.run(mode, Kind::Command, request, typed::decode_upgrade))
+    }
+
+    /// Starts an [`upgrade`](TypedClient::upgrade), and returns its result as a future.
+    pub fn upgrade_async(&self) -> ClientFuture<(), TypedClientError>
+    where
+        S: 'static,
+    {
+        let request = Ok(typed::encode_upgrade(S::VERSION));
+        Mode::future(|mode| self.run(mode, Kind::Command, request, typed::decode_upgrade))
     }
 
     /// Returns a clone with another timeout; see [`Client::with_timeout`].
@@ -226,7 +235,7 @@ impl TypedClientError {
     pub fn may_have_run(&self) -> bool {
         match self {
             TypedClientError::Client(why) => why.may_have_run(),
-            TypedClientError::Typed(why) => matches!(why, TypedError::UnreadableReply(_)),
+            TypedClientError::Typed(why) => why.may_have_run(),
         }
     }
 }
