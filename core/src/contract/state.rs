@@ -57,9 +57,10 @@ const ALL: &str = "`bookmarks` is not cut off: it returns a list of any length";
 ///
 /// Two instances then exchange snapshots as nodes do, over about 1,200 commands. They apply
 /// commands while a frozen state waits to be written, after a restore, and after a restart. Their
-/// replies and contents must match those of an instance that only applied the commands. A frozen
-/// state may block commands until it has been written. The order of a reply's bytes is ignored, so
-/// a reply may contain a hash map. If `command` runs out and panics, this step uses fewer commands.
+/// replies, contents and [deadlines](StateMachine::next_deadline) must match those of an instance
+/// that only applied the commands. A frozen state may block commands until it has been written. The
+/// order of a reply's bytes is ignored, so a reply may contain a hash map. If `command` runs out
+/// and panics, this step uses fewer commands.
 ///
 /// The check cannot simulate a power failure, so it does not detect a missing fsync. It also misses
 /// an `end_batch` that uses two transactions, if both overwrite the same file. On Windows, locked

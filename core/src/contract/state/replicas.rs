@@ -20,6 +20,7 @@ const COPIES: &str = "`restore` and `restore_from` both reproduce the state of a
 const FROZEN: &str = "a frozen state restores to the state at `freeze`, without later commands";
 const RESTORED: &str = "a command has the same reply and effect after a restore as without one";
 const REOPENED: &str = "a command has the same reply and effect after a restart as without one";
+const DEADLINE: &str = "`next_deadline` depends only on the commands, not on restarts or restores";
 
 /// Enough rounds for every combination of the two ways to take and to restore a snapshot, with and
 /// without a crash.
@@ -95,8 +96,8 @@ struct Check<'a, 'b, M, T> {
     subject: &'a mut Subject<'b, M, T>,
     /// Each command, with the reference's reply.
     commands: Vec<(Bytes, Bytes)>,
-    /// The indexes at which the states are compared, with the reference's contents.
-    stages: Vec<(u64, T)>,
+    /// The indexes at which the states are compared, with the reference's contents and deadline.
+    stages: Vec<(u64, T, Option<Time>)>,
     pause_limit: PauseLimit,
 }
 
@@ -133,7 +134,8 @@ impl<M: StateMachine, T: PartialEq> Check<'_, '_, M, T> {
                 reference.end_batch(last)?;
             }
             let contents = (self.subject.contents)(&mut reference.state.machine);
-            self.stages.push((reference.applied, contents));
+            let deadline = reference.deadline()?;
+            self.stages.push((reference.applied, contents, deadline));
         }
         reference.state.delete();
         Ok(())
@@ -158,6 +160,10 @@ impl<M: StateMachine, T: PartialEq> Check<'_, '_, M, T> {
             restored.state.delete();
 
             let mut reopened = self.reopen(&files, source.applied)?;
+            // A new leader needs the deadline before any command runs.
+            if reopened.applied == source.applied {
+                same(DEADLINE, self.stages[stage].2, reopened.deadline()?)?;
+            }
             self.reach(&mut reopened, stage + 1, REOPENED)?;
             self.reach(&mut reopened, last, REOPENED)?;
             reopened.state.delete();
@@ -174,7 +180,7 @@ impl<M: StateMachine, T: PartialEq> Check<'_, '_, M, T> {
             reference.apply(index, command)?;
             reference.end_batch(index)?;
             let contents = (self.subject.contents)(&mut reference.state.machine);
-            self.stages.push((index, contents));
+            self.stages.push((index, contents, reference.deadline()?));
         }
         reference.state.delete();
         Ok(())
@@ -196,11 +202,11 @@ impl<M: StateMachine, T: PartialEq> Check<'_, '_, M, T> {
         Ok(())
     }
 
-    /// Like `advance`, but also compares the contents.
+    /// Like `advance`, but also compares the contents and the next deadline.
     fn reach(&mut self, replica: &mut Replica<M>, stage: usize, rule: &'static str) -> Checked {
         self.advance(replica, stage, rule)?;
         if (self.subject.contents)(&mut replica.state.machine) == self.stages[stage].1 {
-            return Ok(());
+            return same(DEADLINE, self.stages[stage].2, replica.deadline()?);
         }
         let count = replica.applied + 1 - FIRST_COMMAND;
         let why = format!("the contents differ from those of a state that ran {count} commands");
@@ -259,6 +265,11 @@ impl<M: StateMachine> Replica<M> {
         self.applied = index;
         let ended = self.state.machine.end_batch(&bookmark(index));
         ended.map_err(failed(WORKS))
+    }
+
+    fn deadline(&mut self) -> Checked<Option<Time>> {
+        let next = self.state.machine.next_deadline().map_err(failed(WORKS))?;
+        Ok(next.map(|(time, _)| time))
     }
 
     fn restore(&mut self, index: u64, mut snapshot: &[u8], streams: bool) -> Checked {

@@ -7,7 +7,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 
 use biglock::contract::{Violation, check_state_on_disk};
-use biglock::{Applied, Bookmark, BoxError, Bytes, FrozenState, RestoreError, StateMachine, codec};
+use biglock::{
+    Applied, Bookmark, BoxError, Bytes, FrozenState, RestoreError, StateMachine, Time, codec,
+};
 
 use self::Design::*;
 use crate::folder;
@@ -22,6 +24,8 @@ enum Design {
     StaleAfterRestore,
     StaleAfterRestart,
     StaleWithinBatch,
+    NoDeadlineAfterRestart,
+    OldDeadlineAfterRestore,
     SnapshotsOnly1000,
     KeepsItsCheckpoint,
     PanicsOnAFullDisk,
@@ -33,6 +37,8 @@ struct Counter {
     folder: PathBuf,
     count: Arc<Mutex<u64>>,
     cached: u64,
+    /// A cached deadline, which is derived from the count.
+    deadline: u64,
     bookmarks: Vec<Bytes>,
     is_changed: bool,
     /// Disconnects when the frozen view is dropped.
@@ -50,6 +56,11 @@ impl Counter {
             folder: folder.into(),
             count: Arc::new(Mutex::new(count)),
             cached: if design == StaleAfterRestart {
+                0
+            } else {
+                count
+            },
+            deadline: if design == NoDeadlineAfterRestart {
                 0
             } else {
                 count
@@ -79,6 +90,7 @@ impl StateMachine for Counter {
 
     fn apply(&mut self, _: Applied, _: &[u8]) -> Bytes {
         self.set_count(self.count() + 1);
+        self.deadline = self.count();
         self.cached += u64::from(self.design != StaleWithinBatch);
         let mut reply = [self.cached, 0];
         if self.design == UnorderedReplies {
@@ -103,6 +115,10 @@ impl StateMachine for Counter {
             fs::rename(new, self.folder.join("count"))?;
         }
         Ok(())
+    }
+
+    fn next_deadline(&mut self) -> Result<Option<(Time, Bytes)>, BoxError> {
+        Ok((self.deadline > 0).then(|| (Time::from_millis(self.deadline), "count".into())))
     }
 
     fn snapshot(&mut self) -> Bytes {
@@ -131,6 +147,9 @@ impl StateMachine for Counter {
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         self.set_count(codec::decode(snapshot).unwrap());
+        if self.design != OldDeadlineAfterRestore {
+            self.deadline = self.count();
+        }
         if self.design != StaleAfterRestore {
             self.cached = self.count();
         }
@@ -198,6 +217,8 @@ fn each_wrong_state_fails_for_its_reason() {
         (StaleAfterRestore, "after a restore"),
         (StaleAfterRestart, "after a restart"),
         (StaleWithinBatch, "not on batches"),
+        (NoDeadlineAfterRestart, "`next_deadline`"),
+        (OldDeadlineAfterRestore, "`next_deadline`"),
         (SnapshotsOnly1000, "the state at `freeze`"),
         (KeepsItsCheckpoint, "the checkpoint exists"),
         (PanicsOnAFullDisk, "simulates a full disk"),
