@@ -83,6 +83,15 @@ pub enum StateMachineError {
         /// The error of the state machine.
         source: Cause,
     },
+    /// The state machine's `next_deadline` failed.
+    #[error("could not name its next deadline after entry {index}: {source}")]
+    #[non_exhaustive]
+    NextDeadline {
+        /// The index of the last applied entry.
+        index: u64,
+        /// The error of the state machine.
+        source: Cause,
+    },
     /// The state machine could not freeze or serialize its state for a snapshot.
     #[error("could not take a snapshot at entry {index}: {source}")]
     #[non_exhaustive]
