@@ -78,11 +78,15 @@ use super::workload::{NextCommand, ServiceCall, ServiceClient, ServiceHistory};
 /// The `model` closure does not receive the log entry's timestamp. If a reply depends on that
 /// timestamp (`at.time`), include it in the reply.
 ///
+/// The nodes run your [timers](StateMachine::next_deadline) in simulated time. The `model` sees
+/// only the clients' commands, so check the effect of a timer's command with an `invariant`.
+///
 /// # Built-in checks
 ///
 /// Even without an invariant or a model, the test checks that your state machine is deterministic
 /// and that its snapshots work. It replays the committed log on extra instances, each under a
-/// different condition. All must produce the same replies and state as a reference instance.
+/// different condition. All must produce the same replies, state and next deadline as a reference
+/// instance.
 ///
 /// | the extra instance | bug that it exposes |
 /// |---|---|

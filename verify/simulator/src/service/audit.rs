@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use biglock::node::Reply;
-use biglock::{Entry, Payload, Position, SessionReply, SessionRequest, StateMachine};
+use biglock::{Entry, Payload, Position, SessionReply, SessionRequest, StateMachine, typed};
 use biglock_spec::panics::catch;
 use bytes::Bytes;
 use fastrand::Rng;
@@ -353,13 +353,18 @@ impl<'a, M: StateMachine + 'static> Audit<'a, M> {
         text
     }
 
-    /// Formats the command at `index` together with `reply`. Returns `None` if the entry is not a
-    /// client command, or if its session rejected it.
+    /// Formats the command at `index` together with `reply`. Returns `None` if the entry is no
+    /// command of a client or a timer, or if its session rejected it.
     fn describe(&self, index: usize, reply: Option<&Reply>) -> Option<String> {
-        let (_, command) = call(&self.log[index - 1])?;
+        let entry = &self.log[index - 1];
+        let command = match &entry.payload {
+            // Clients use sessions, so this is a timer's command, unless it upgrades the service.
+            Payload::Command(command) if !is_upgrade(command) => command,
+            _ => call(entry)?.1,
+        };
         let plain = || format!("\"{}\"", command.escape_ascii());
         match reply {
-            Some(Reply::Session(SessionReply::Done(reply))) => {
+            Some(Reply::Session(SessionReply::Done(reply)) | Reply::Command(reply)) => {
                 let text = catch(|| (self.service.describe)(command, reply));
                 Some(text.unwrap_or_else(|_| plain()))
             }
@@ -383,6 +388,12 @@ fn call(entry: &Entry) -> Option<((u64, u64), &Bytes)> {
         } => Some(((*session, *sequence), command)),
         _ => None,
     }
+}
+
+/// Whether `command` is an upgrade or a request for one. These differ only in their seals.
+fn is_upgrade(command: &[u8]) -> bool {
+    let upgrade = typed::encode_upgrade(1);
+    command.len() == upgrade.len() && command.starts_with(&upgrade[..upgrade.len() / 2])
 }
 
 fn text((mistake, evidence): Finding) -> String {

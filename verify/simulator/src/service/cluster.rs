@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use biglock::raft::{Change, Members, Payload, Raft, Settings};
-use biglock::{NodeId, Time};
+use biglock::{NodeId, Term, Time};
 
 use super::outcome::{Failure, Summary};
 use super::rollout::{Program, Rollout};
@@ -142,8 +142,9 @@ impl Cluster {
         self.repair();
         self.sim.act("the faults end".into());
         self.sim.stop_clients();
+        let mut goal = None;
         assert!(
-            self.run_until(RECOVERY, observer, has_recovered),
+            self.run_until(RECOVERY, observer, |sim| has_recovered(sim, &mut goal)),
             "without faults, the cluster does not recover within {RECOVERY:?}"
         );
     }
@@ -265,7 +266,7 @@ impl Cluster {
         &mut self,
         limit: Duration,
         observer: Observer<'_>,
-        done: fn(&Sim) -> bool,
+        mut done: impl FnMut(&Sim) -> bool,
     ) -> bool {
         self.sim.run_until(limit, |sim| {
             observer(sim);
@@ -305,11 +306,13 @@ impl Cluster {
     }
 }
 
-/// Whether all clients have their replies, and all members have applied the leader's whole log.
-fn has_recovered(sim: &Sim) -> bool {
+/// Whether all clients have their replies, and all members have applied the log that the leader had
+/// by then. `goal` keeps that leader's term and last index, because timers may keep appending.
+fn has_recovered(sim: &Sim, goal: &mut Option<(Term, u64)>) -> bool {
     let is_followed = |leader: &Raft| {
-        let last = leader.log().last().index;
-        leader.members().ids().all(|id| sim.applied(id) == last)
+        goal.take_if(|(term, _)| *term != leader.term());
+        let (_, last) = *goal.get_or_insert((leader.term(), leader.log().last().index));
+        leader.members().ids().all(|id| sim.applied(id) >= last)
     };
     let leader = sim.leader().and_then(|id| sim.raft(id));
     sim.clients_are_idle() && leader.is_some_and(is_followed)

@@ -78,7 +78,7 @@ impl<M: StateMachine + 'static> Service<M> {
     }
 
     /// Compares two instances that have applied the same entries. Fails only if their states
-    /// definitely differ.
+    /// definitely differ, or their next deadlines do.
     ///
     /// Without `same_state`, this compares snapshots. Different bytes alone prove nothing, because
     /// one state may have many encodings. So a difference counts only if both encodings are stable:
@@ -89,6 +89,14 @@ impl<M: StateMachine + 'static> Service<M> {
         order: Order,
     ) -> Result<(), String> {
         let at = a.applied;
+        let (one, other) = (a.deadline(), b.deadline());
+        if one != other {
+            let [one, other] =
+                [one, other].map(|it| it.map_or_else(|why| why, |it| format!("{it:?}")));
+            return Err(format!(
+                "`next_deadline` differs after entry {at}: {one}, and {other} in the other instance"
+            ));
+        }
         if let Some(are_same) = &self.same_state {
             return if are_same(a.applier.machine(), b.applier.machine()) {
                 Ok(())
@@ -150,6 +158,13 @@ impl<M: StateMachine> Instance<M> {
             }
             other => panic!("{}", cause(other)),
         }
+    }
+
+    /// The time of the next deadline. Its command may differ between correct instances, because
+    /// only the leader's enters the log.
+    fn deadline(&mut self) -> Result<Option<Time>, String> {
+        let next = catch(|| self.applier.next_deadline())?.map_err(|why| why.to_string())?;
+        Ok(next.map(|(time, _)| time))
     }
 
     pub(super) fn snapshot(&mut self) -> Bytes {

@@ -2,6 +2,7 @@
 //! run from its seed.
 
 mod locks;
+mod timers;
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -27,7 +28,7 @@ fn with_model(test: ServiceTest<Locks>) -> ServiceTest<Locks> {
 
 /// Runs one seed. Before the final replay, advances the fake clock `SECONDS` instead of waiting for
 /// the real clock.
-fn run(test: &ServiceTest<Locks>, seed: u64) -> Result<Summary, Failure> {
+fn run<M: StateMachine + 'static>(test: &ServiceTest<M>, seed: u64) -> Result<Summary, Failure> {
     let summaries = test.run_seeds(seed..=seed, |_| SECONDS.set(SECONDS.get() + 1));
     summaries.map(|mut all| all.remove(0))
 }

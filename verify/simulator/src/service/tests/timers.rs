@@ -1,0 +1,114 @@
+//! `ServiceTest` on a service with timers.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use biglock::{Applied, BoxError, RestoreError, StateMachine, Time, codec};
+use bytes::Bytes;
+
+use super::run;
+use crate::ServiceTest;
+
+const EXPIRE: &[u8] = b"expire";
+
+#[derive(Clone, Copy, PartialEq)]
+enum Variant {
+    Correct,
+    /// Correct, but a deadline is always due, so the log never stops growing.
+    Ticks,
+    /// Does not rebuild its cached deadline from a snapshot.
+    ForgetsTheDeadline,
+    FailsToNameIt,
+}
+
+/// Leases that only the timer's command removes. Any other command grants the lease that it names.
+struct Leases {
+    variant: Variant,
+    expiries: BTreeMap<u8, Time>,
+    earliest: Option<Time>,
+    expired: usize,
+}
+
+impl StateMachine for Leases {
+    fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
+        if command == EXPIRE {
+            let expired = self.expiries.extract_if(.., |_, expiry| *expiry <= at.time);
+            self.expired += expired.count();
+        } else {
+            let expiry = at.time + Duration::from_millis(200);
+            self.expiries.insert(command[0], expiry);
+        }
+        self.earliest = self.expiries.values().min().copied();
+        Bytes::new()
+    }
+
+    fn next_deadline(&mut self) -> Result<Option<(Time, Bytes)>, BoxError> {
+        match self.variant {
+            Variant::Ticks => Ok(Some((Time::ZERO, EXPIRE.into()))),
+            Variant::FailsToNameIt => Err("no index".into()),
+            _ => Ok(self.earliest.map(|time| (time, EXPIRE.into()))),
+        }
+    }
+
+    fn snapshot(&mut self) -> Bytes {
+        codec::encode(&(&self.expiries, self.expired)).into()
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        (self.expiries, self.expired) = codec::decode(snapshot).unwrap();
+        if self.variant != Variant::ForgetsTheDeadline {
+            self.earliest = self.expiries.values().min().copied();
+        }
+        Ok(())
+    }
+}
+
+fn test_of(variant: Variant) -> ServiceTest<Leases> {
+    let new = move || Leases {
+        variant,
+        expiries: BTreeMap::new(),
+        earliest: None,
+        expired: 0,
+    };
+    ServiceTest::new(new, |client| vec![client.random.u8(b'a'..=b'z')])
+        .duration(Duration::from_secs(4))
+}
+
+#[test]
+fn timers_run_under_faults_even_if_the_log_never_rests() {
+    for variant in [Variant::Correct, Variant::Ticks] {
+        for seed in 1..=3 {
+            let expired = Rc::new(Cell::new(0));
+            let seen = expired.clone();
+            let note = move |leases: &Leases| seen.set(leases.expired.max(seen.get()));
+            run(&test_of(variant).invariant(note), seed).unwrap();
+            assert!(expired.get() > 10, "only {expired:?} leases have expired");
+        }
+    }
+}
+
+#[test]
+fn a_deadline_that_a_restore_forgets_is_named() {
+    let failure = run(&test_of(Variant::ForgetsTheDeadline), 1).unwrap_err();
+    for part in ["`restore` does not set it", "`next_deadline` differs"] {
+        assert!(failure.message.contains(part), "{failure}");
+    }
+}
+
+#[test]
+fn an_error_of_next_deadline_is_reported() {
+    let failure = run(&test_of(Variant::FailsToNameIt), 1).unwrap_err();
+    assert!(
+        failure.message.contains("could not name its next deadline"),
+        "{failure}"
+    );
+}
+
+#[test]
+fn a_report_lists_the_commands_of_timers() {
+    let test = test_of(Variant::Correct).invariant(|leases| assert_eq!(leases.expired, 0));
+    let failure = run(&test, 1).unwrap_err();
+    assert!(failure.message.ends_with(r#""expire" -> """#), "{failure}");
+}
