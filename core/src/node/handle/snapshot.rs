@@ -28,9 +28,9 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// If the node stops. If the snapshot runs out of disk space, the error is
-    /// [`Stopped::SnapshotAbandoned`] and the node keeps running. It waits at least one election
-    /// timeout before another attempt.
+    /// If the node stops. If the snapshot runs out of disk space, or a typed state does not survive
+    /// encoding, the error is [`Stopped::SnapshotAbandoned`] and the node keeps running. It waits
+    /// at least one election timeout before another attempt.
     pub fn snapshot(&self) -> Result<Position, Stopped> {
         let mut outside = Outside::caller();
         self.shared.begin_snapshot(&mut outside).wait(&outside)

@@ -94,6 +94,9 @@ pub(crate) enum DiskEvent {
     FollowerStalls(NodeId),
     FollowerRecovered(NodeId),
     FollowerLostLog(NodeId),
+    /// A typed state does not survive encoding, so it got no snapshot. Contains the error message.
+    SnapshotRefused(String),
+    SnapshotAccepted,
 }
 
 /// Tracks corrupt data, lack of disk space, commits that wait for the leader's disk, and followers
@@ -107,6 +110,7 @@ pub(crate) struct DiskProblems {
     replacement_write: Option<WriteId>,
     lacks_room: bool,
     abandoned_snapshots: u64,
+    refuses_snapshots: bool,
     stalled: StalledFollowers,
     pub(crate) lost_logs: LostLogs,
     pub(crate) empty_log: EmptyLog,
@@ -144,7 +148,17 @@ impl DiskProblems {
         }
     }
 
+    pub(crate) fn snapshot_refused(&mut self, error: &StorageError) {
+        if !std::mem::replace(&mut self.refuses_snapshots, true) {
+            self.events
+                .push(DiskEvent::SnapshotRefused(error.to_string()));
+        }
+    }
+
     pub(crate) fn snapshot_stored(&mut self) {
+        if std::mem::take(&mut self.refuses_snapshots) {
+            self.events.push(DiskEvent::SnapshotAccepted);
+        }
         if std::mem::take(&mut self.lacks_room) {
             self.events.push(DiskEvent::HasRoom);
         }

@@ -74,9 +74,14 @@ struct Pause {
 }
 
 impl NodeState {
-    /// Handles a snapshot that did not fit on the disk: fails the callers waiting for it, and
-    /// pauses snapshots with exponential backoff.
+    /// Handles a snapshot that did not fit on the disk.
     pub(super) fn abandon_snapshot(&mut self, error: StorageError) {
+        self.measures.disk.snapshot_abandoned(&error);
+        self.postpone_snapshots(error);
+    }
+
+    /// Fails the callers waiting for a snapshot, and pauses snapshots with exponential backoff.
+    pub(super) fn postpone_snapshots(&mut self, error: StorageError) {
         let shortage = &mut self.disk.shortage;
         let timeouts = FIRST_PAUSE << shortage.failures.min(MAX_DOUBLINGS);
         let timeout = self.raft.settings().election_timeout_max;
@@ -86,7 +91,6 @@ impl NodeState {
             end: self.now + timeout.saturating_mul(timeouts),
         });
         self.raft.pause_snapshots();
-        self.measures.disk.snapshot_abandoned(&error);
         self.pending
             .fail_snapshots(&Stopped::SnapshotAbandoned(error));
     }

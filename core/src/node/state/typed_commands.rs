@@ -5,9 +5,9 @@ use super::NodeState;
 use crate::node::work::command_notes::CommandNotes;
 use crate::node::work::command_watch::CommandWatch;
 use crate::node::work::snapshot_data::stored_version;
-use crate::node::{CommandCheck, Placement, ProposeError, VersionStatus};
+use crate::node::{CommandCheck, Placement, ProposeError, StateMachineError, VersionStatus};
 use crate::raft::{Payload, Position, StateVersion, Versions};
-use crate::{Outside, SnapshotStore, Time};
+use crate::{Outside, SnapshotStore, StorageError, Time};
 
 #[derive(Default)]
 pub(super) struct TypedCommands {
@@ -135,6 +135,16 @@ impl NodeState {
             .map_or(0, |snapshot| snapshot.last.index);
         covered < self.typed.old_data_until
             && head().is_some_and(|(_, _, members)| !members.is_empty())
+    }
+
+    /// Handles a state whose snapshot would not restore it. The log can still rebuild the state, so
+    /// the node keeps running. It retries as [after a full disk](super::no_room), because a later
+    /// command may remove the value that is at fault.
+    pub(super) fn refuse_snapshot(&mut self, why: &StateMachineError) {
+        let error = StorageError::new(format!("the state machine {why}"));
+        self.measures.disk.snapshot_refused(&error);
+        self.postpone_snapshots(error);
+        self.end_repair_snapshot(false);
     }
 
     /// The versions for the status. `None` until the node has restored its snapshot.

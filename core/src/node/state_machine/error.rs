@@ -8,6 +8,7 @@ use biglock_storage::means_no_room;
 use thiserror::Error;
 
 use crate::StorageError;
+use crate::node::decoding::UnencodableState;
 
 /// The error of a state machine that cannot restore a snapshot.
 #[derive(Clone, Debug, Error)]
@@ -104,6 +105,11 @@ pub enum StateMachineError {
 }
 
 impl StateMachineError {
+    /// Whether a snapshot failed because the typed state does not survive encoding.
+    pub(crate) fn is_unencodable_state(&self) -> bool {
+        matches!(self, Self::Snapshot { source, .. } if source.is::<UnencodableState>())
+    }
+
     /// If a snapshot failed because the disk is full, returns the `StorageError` to report to the
     /// callers that requested it. Returns `None` for any other failure.
     pub(crate) fn lack_of_room(&self) -> Option<StorageError> {

@@ -1,12 +1,12 @@
-//! Models of a leader with typed commands: its check of each command, the switch to seals, and the
-//! change of the service's version.
+//! Models of a leader with typed commands: its check of each command, the switch to seals, the
+//! change of the service's version, and a state that gets no snapshot.
 
 use std::sync::{Arc, Mutex};
 
 use biglock::node::{Decided, NodeThreads, Reply, Responder};
 use biglock::raft::{Body, Payload, StateVersion};
 use biglock::typed::{self, Command, State, Typed, TypedError};
-use biglock::{Applied, Bytes, Outside, codec};
+use biglock::{Applied, Bytes, Outside, Stopped, codec};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::harness::{Model, Topic};
@@ -30,6 +30,14 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["upgraded first", "upgraded later", "not upgraded"],
         body: upgrade,
+        ..TYPED
+    },
+    Model {
+        name: "typed-unencodable",
+        property: "a state that would decode as another one gets no snapshot, which fails its caller and not its node",
+        threads: 3,
+        goals: &["refused"],
+        body: unencodable,
         ..TYPED
     },
 ];
@@ -58,7 +66,7 @@ impl Command for Subtract {
 }
 
 /// A sum, in a version that replies with its own number.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Sum<const VERSION: u16>(u8);
 
 impl<const VERSION: u16> State for Sum<VERSION> {
@@ -77,20 +85,44 @@ impl From<Sum<1>> for Sum<2> {
     }
 }
 
+/// A state in which `Paid` decodes as `Unknown`.
+#[derive(Clone, Serialize, Deserialize)]
+enum Order {
+    #[serde(skip)]
+    #[expect(dead_code, reason = "it only shifts the later variants")]
+    Draft,
+    Paid,
+    #[serde(other)]
+    Unknown,
+}
+
+impl State for Order {
+    type Command = Add;
+
+    fn apply(&mut self, _: Applied, _: Add) -> u16 {
+        matches!(self, Order::Paid).into()
+    }
+}
+
 /// The leader of two members, which has applied the log of an earlier release up to entry 2.
 #[derive(Clone)]
-struct Leader {
+struct Leader<S> {
     world: World,
     node: Arc<NodeThreads>,
-    state: Typed<Sum<2>>,
+    state: Typed<S>,
 }
 
 /// Where a proposal's reply arrives.
 type Outcome = Arc<Mutex<Option<Bytes>>>;
 
-impl Leader {
-    fn new(world: &World) -> Leader {
-        let state = Typed::<Sum<1>>::default().followed_by::<Sum<2>>();
+impl Leader<Sum<2>> {
+    fn new(world: &World) -> Self {
+        Leader::of(world, Typed::<Sum<1>>::default().followed_by())
+    }
+}
+
+impl<S: State + 'static> Leader<S> {
+    fn of(world: &World, state: Typed<S>) -> Self {
         let spec = NodeSpec::new(1, 2).stored(1, vec![noop(1)]).instant_disk();
         let node = world.leader(spec.machine(state.clone()).typed(), 2);
         let world = world.clone();
@@ -216,5 +248,31 @@ fn upgrade(world: &World) {
         let ran_by = typed::decode_reply::<Add>(&reply(&command)).ok();
         assert_eq!(ran_by, Some(version), "the version that ran the command");
         assert_eq!(leader.state.read(|sum| sum.0), 1, "the sum");
+    });
+}
+
+/// One caller asks for a snapshot of a state that does not survive encoding, while another proposes
+/// a command.
+fn unencodable(world: &World) {
+    let leader = Leader::of(world, Typed::new(Order::Paid));
+    let command = leader.propose("caller", sealed(&Add(1)));
+    world.thread_with(&leader.node, "apply", |_, node, outside| {
+        node.apply_turn(outside).expect("the node runs");
+    });
+    world.thread_with(&leader.node, "operator", |world, node, outside| {
+        let (caller, taken) = Responder::promise();
+        node.snapshot(outside, caller).expect("the node runs");
+        let taken = taken.wait(outside).expect("the caller gets a result");
+        assert!(
+            matches!(taken, Err(Stopped::SnapshotAbandoned(_))),
+            "the snapshot of an unencodable state ends with {taken:?}"
+        );
+        world.reached("refused");
+    });
+    world.finally_with(move |world| {
+        leader.finish();
+        let is_paid = typed::decode_reply::<Add>(&reply(&command)).ok();
+        assert_eq!(is_paid, Some(1), "the reply after the refusal");
+        assert!(world.disk(1).snapshot.is_none(), "a snapshot is stored");
     });
 }
