@@ -195,6 +195,7 @@ fn a_later_format_is_refused_and_not_changed() {
 #[test]
 fn an_unfinished_log_is_created_again() {
     let folder = folder();
+    fs::write(folder.path().join("biglock.writes"), "").unwrap();
     fs::write(folder.path().join("log.new"), [0; 5000]).unwrap();
     let mut storage = open(folder.path(), 1);
     assert_eq!(load(&mut storage), Stored::default());

@@ -164,7 +164,7 @@ fn a_complete_backup_stays() {
     let taken = backup.stdout(closed).output().expect("it runs");
     assert_failed(&taken, "is complete");
 
-    run(&["restore", &file, "--id=1", &format!("--into={folder}")]).failed_with(&["move it"]);
+    run(&["restore", &file, "--id=1", &format!("--into={folder}")]).succeeded();
     run(&["restore", &file, "--check"]).succeeded();
 }
 

@@ -13,6 +13,7 @@ mod demo;
 mod descriptor_limit;
 mod files;
 mod first_start;
+mod foreign_files;
 mod full_backlog;
 mod host_names;
 mod identity;

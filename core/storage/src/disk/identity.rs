@@ -33,7 +33,7 @@ use crate::error::means_no_room;
 pub(super) const FILE: &str = "identity.biglock";
 /// The temporary name of a new identity file, until it is durable. If a file with this name is
 /// left over, the last update has failed.
-const UNFINISHED: &str = "identity.new";
+pub(super) const UNFINISHED: &str = "identity.new";
 
 const MAGIC: &[u8; 16] = b"biglock-identity";
 const VERSION: u8 = 1;

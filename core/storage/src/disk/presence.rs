@@ -9,15 +9,11 @@ use super::files::{Folder, RealFolder, is_missing};
 use super::log::recovery::Recovered;
 use super::log::segment;
 use super::log::write_numbers::{self, LastWrites, WriteNumbers};
+use super::names::{is_data_file, is_log, refuse_reserved_names};
 use super::shared::Shared;
 use super::snapshot::format;
 use super::{identity, unfinished};
 use crate::{StorageError, redb_import};
-
-/// Whether the file `name` holds a log, in any format.
-fn is_log(name: &str) -> bool {
-    segment::first_write(name).is_some() || name == redb_import::DATABASE
-}
 
 fn has_log(folder: &dyn Folder) -> Result<bool, StorageError> {
     let names = folder.names().map_err(unreadable(&folder.path("")))?;
@@ -37,9 +33,8 @@ pub(super) fn has_run(folder: &dyn Folder, log: &Recovered) -> Result<bool, Stor
     Ok(log.state.now.writes > 0 || names.iter().any(|name| name == identity::FILE))
 }
 
-/// Fails if the directory is missing or has none of a node's files. This runs before the directory
-/// is locked, so that nothing is created on an empty mount point.
-pub(super) fn require_files(path: &Path, id: NodeId) -> Result<(), StorageError> {
+/// Lists a directory that may not exist, without creating it.
+fn list(path: &Path) -> Result<(RealFolder, Vec<String>), StorageError> {
     let remedy = "check the path, and that this user may read the directory";
     let unlisted = |cause| failed("list", path, cause, remedy);
     let folder = RealFolder::at(path).map_err(unlisted)?;
@@ -47,12 +42,28 @@ pub(super) fn require_files(path: &Path, id: NodeId) -> Result<(), StorageError>
         Err(error) if is_missing(&error) => Vec::new(),
         names => names.map_err(unlisted)?,
     };
-    let others = [write_numbers::FILE, identity::FILE, unfinished::UNFINISHED];
-    let is_own = |name: &str| is_log(name) || format::is_complete(name) || others.contains(&name);
-    if names.iter().any(|name| is_own(name)) {
+    Ok((folder, names))
+}
+
+/// Fails if the directory is missing or has none of a node's files. This runs before the directory
+/// is locked, so that nothing is created on an empty mount point.
+pub(super) fn require_files(path: &Path, id: NodeId) -> Result<(), StorageError> {
+    let (folder, names) = list(path)?;
+    let is_own = |name: &String| is_data_file(name) || name == unfinished::UNFINISHED;
+    if names.iter().any(is_own) {
         return Ok(());
     }
     Err(no_data(&folder, id))
+}
+
+/// Fails if creating a storage would destroy another program's file. This runs before the directory
+/// is locked, because the locked files would make it look like that of an interrupted creation.
+pub(super) fn refuse_foreign_files(path: &Path) -> Result<(), StorageError> {
+    // For any other path, creating the directory either succeeds or has the better error.
+    if !path.is_dir() {
+        return Ok(());
+    }
+    refuse_reserved_names(path, &list(path)?.1)
 }
 
 /// Fails unless the locked directory has a log that a node may use.

@@ -9,9 +9,11 @@ use std::path::Path;
 use biglock_raft::{Identity, Log, NodeId, Payload, Term};
 
 use super::error::unreadable;
+use super::files::{Folder, RealFolder};
 use super::identity;
 use super::log::state::Change;
 use super::log::{recovery, segment};
+use super::names::is_generated;
 use super::shared::Shared;
 use crate::StorageError;
 
@@ -20,12 +22,17 @@ pub const UNFINISHED: &str = "biglock.unfinished";
 
 /// The cause and the remedy for a directory that is refused because of its marker.
 pub fn unfinished_message(folder: &Path) -> String {
+    // Name each file, because a pattern such as `snapshot-*` could match a user's backup.
+    let names = RealFolder::at(folder).and_then(|folder| folder.names());
+    let mut names = names.unwrap_or_default();
+    names.retain(|name| is_generated(name));
+    names.sort();
+    let files = String::from_iter(names.iter().map(|name| format!("{name}, ")));
     format!(
         "{} is incomplete, because `biglock restore` or `biglock recover` has not finished it. If \
          a node has run there and you need its data, delete only the file {UNFINISHED}. Otherwise, \
          once that command has ended, run it again with a new directory. To reuse this one, delete \
-         only log-*.biglock, snapshot-*.biglock, identity.biglock, commands.biglock, \
-         biglock.writes, biglock.redb and, last, {UNFINISHED}",
+         only these files, in this order: {files}{UNFINISHED}",
         folder.display()
     )
 }

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{self, Path, PathBuf};
 
 use anyhow::{anyhow, bail, ensure};
-use biglock::disk_parts::{COMMAND_NOTES, MARKS, UNFINISHED, unfinished_message};
+use biglock::disk_parts::{self, UNFINISHED, is_generated, unfinished_message};
 use biglock::storage::write_access;
 use biglock::{NodeId, Term};
 
@@ -105,10 +105,7 @@ impl Drop for NewFolder {
     fn drop(&mut self) {
         if let Some(found) = &self.found {
             let mut added = names(&self.path).unwrap_or_default();
-            added.retain(|name| {
-                !found.contains(name)
-                    && (is_of_storage(name) || name == COMMAND_NOTES || name == MARKS)
-            });
+            added.retain(|name| !found.contains(name) && name.to_str().is_some_and(is_generated));
             added.push(UNFINISHED.into());
             // Stop at the first error. The `UNFINISHED` marker is deleted last, so it remains if
             // any other file could not be deleted.
@@ -131,7 +128,8 @@ pub fn cannot_write(folder: &Path) -> impl Fn(io::Error) -> anyhow::Error {
     }
 }
 
-/// Lists a directory's entries. Fails if the directory has a node's data, or a node is using it.
+/// Lists a directory's entries. Fails if the directory has a node's data or a file that the storage
+/// would destroy, or if a node is using it.
 fn list_unused(folder: &Path) -> anyhow::Result<Vec<OsString>> {
     // A starting node takes the lock, looks for the marker, and only then writes its first data.
     let is_locked = File::open(folder.join(LOCK))
@@ -143,6 +141,8 @@ fn list_unused(folder: &Path) -> anyhow::Result<Vec<OsString>> {
         bail!("{path} is not empty, it contains a node's file {name}: choose a new directory");
     }
     ensure!(!is_locked, "{path} is in use: choose a new directory");
+    let texts = found.iter().map(|name| name.to_string_lossy().into_owned());
+    disk_parts::refuse_reserved_names(folder, &Vec::from_iter(texts))?;
     Ok(found)
 }
 
@@ -178,20 +178,7 @@ fn has_data(folder: &Path, name: &OsString) -> bool {
 
 /// Whether `name` is that of a file for a node's durable data, and not of a temporary or lock file.
 pub fn is_data_file(name: &OsStr) -> bool {
-    let text = name.to_string_lossy();
-    is_of_storage(name) && (text.ends_with(".biglock") || text.starts_with("biglock."))
-}
-
-/// Whether `name` looks like the name of a file that `DiskStorage` creates.
-pub fn is_of_storage(name: &OsStr) -> bool {
-    let name = name.to_string_lossy();
-    let (stem, ending) = name.rsplit_once('.').unwrap_or((&name, ""));
-    match stem.split('-').next() {
-        Some("log" | "snapshot" | "identity") => {
-            ["biglock", "new", "next", "old"].contains(&ending)
-        }
-        _ => [LOCK, "biglock.writes", "biglock.redb"].contains(&&*name),
-    }
+    name.to_str().is_some_and(disk_parts::is_data_file)
 }
 
 fn sync(folder: &Path) -> io::Result<()> {

@@ -96,7 +96,6 @@ fn open(input: impl Read + IsTerminal + 'static, length: Option<u64>) -> anyhow:
 }
 
 fn restore(input: Input, id: NodeId, into: &Path, args: &Args) -> anyhow::Result<BackupInfo> {
-    refuse_backup_in(into, &args.file)?;
     let folder = NewFolder::begin(into)?;
     let mut options = RestoreOptions::default();
     options.above_term = args.terms.above();
@@ -105,19 +104,4 @@ fn restore(input: Input, id: NodeId, into: &Path, args: &Args) -> anyhow::Result
     drop(storage);
     folder.complete()?;
     Ok(info)
-}
-
-/// Fails if the backup is inside the new data directory and is named like a storage file, such as
-/// `snapshot-monday.old`. The storage would delete it as one of its own leftover files.
-fn refuse_backup_in(folder: &Path, backup: &Path) -> anyhow::Result<()> {
-    let (Ok(folder), Ok(backup)) = (folder.canonicalize(), backup.canonicalize()) else {
-        return Ok(());
-    };
-    let has_such_name = backup.file_name().is_some_and(new_folder::is_of_storage);
-    ensure!(
-        !has_such_name || backup.parent() != Some(&folder),
-        "it is in the new data directory, where a node would mistake it for one of its own files: \
-         move it"
-    );
-    Ok(())
 }
