@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use biglock::storage::descriptor_limit::explain;
+use biglock::{Clock, Time};
 use thiserror::Error;
 
 use super::key_mistakes::likely_mistakes;
@@ -36,9 +37,10 @@ const ENCRYPTION_CONTEXT: &str = "biglock 2027-01-05 encryption of datagrams";
 /// The key file has one key per line, of at least 32 characters, such as the output of
 /// `openssl rand -hex 32`. Empty lines and lines that begin with `#` are ignored.
 ///
-/// Nodes and clients reload the file every 10 seconds, so you can rotate keys without downtime: add
-/// the new key as the last line everywhere, then make it the first line everywhere, then remove the
-/// old key.
+/// Nodes reload the file every 10 seconds. Clients and status queries reload it before they send,
+/// if it was last read 10 seconds ago or more. So you can rotate keys without downtime: add the new
+/// key as the last line everywhere, then make it the first line everywhere, then remove the old
+/// key.
 ///
 /// The file is limited to 1 MiB. It may be a pipe, which is read only once.
 ///
@@ -57,6 +59,9 @@ pub struct Keys(Arc<Shared>);
 
 struct Shared {
     file: Option<PathBuf>,
+    /// Starts at the first read of the file. The keys have their own clock, because they may
+    /// outlive many clients.
+    clock: Clock,
     /// The keys need their own lock, because several transports and clients may share them. It is
     /// held only to copy or replace a value, and never together with another lock.
     current: Mutex<Current>,
@@ -64,6 +69,8 @@ struct Shared {
 
 struct Current {
     keys: KeyRing,
+    /// When a client must reload the file: `Keys::INTERVAL` after the latest read began.
+    stale_at: Time,
     /// Whether the latest reload found that other users can read or change the file.
     is_exposed: bool,
     /// The latest reload error, kept to avoid logging the same error on every reload.
@@ -180,10 +187,16 @@ impl Keys {
         checked.log_warnings();
         let current = Mutex::new(Current {
             keys: checked.keys,
+            stale_at: Time::ZERO + Keys::INTERVAL,
             is_exposed: false,
             last_error: LastError::default(),
         });
-        Keys(Arc::new(Shared { file, current }))
+        let clock = Clock::monotonic();
+        Keys(Arc::new(Shared {
+            file,
+            clock,
+            current,
+        }))
     }
 
     /// Reads the keys from a file or a pipe.
@@ -239,13 +252,19 @@ impl Keys {
         let Some(file) = &self.0.file else {
             return Ok(false);
         };
-        let new = parse(file, read(file))?;
+        let stale_at = self.0.clock.now() + Keys::INTERVAL;
+        let new = parse(file, read(file));
         let exposure = check_mode(file).err();
-        let (former, was_exposed) = {
-            let mut current = self.current();
-            let former = replace(&mut current.keys, new.keys.clone());
-            (former, replace(&mut current.is_exposed, exposure.is_some()))
-        };
+        let mut current = self.current();
+        // Several threads may reload at once. A slow read must not undo a later one.
+        if stale_at < current.stale_at {
+            return new.map(|_| false);
+        }
+        current.stale_at = stale_at;
+        let new = new?;
+        let former = replace(&mut current.keys, new.keys.clone());
+        let was_exposed = replace(&mut current.is_exposed, exposure.is_some());
+        drop(current);
         if let Some(exposure) = exposure.filter(|_| !was_exposed) {
             tracing::warn!("{exposure}; until then, a restart will fail");
         }
@@ -258,6 +277,13 @@ impl Keys {
 
     pub(crate) fn has_file(&self) -> bool {
         self.0.file.is_some()
+    }
+
+    /// Reloads the file if the latest read, through any clone, began `Keys::INTERVAL` ago or more.
+    pub(crate) fn reload_if_stale(&self) {
+        if self.has_file() && self.0.clock.now() >= self.current().stale_at {
+            self.reload_and_log(Keys::read_again);
+        }
     }
 
     pub(crate) fn reload_and_log(&self, read: impl FnOnce(&Path) -> io::Result<Vec<u8>>) {
@@ -383,5 +409,7 @@ fn derive(place: &str, secrets: &[&[u8]]) -> Result<Checked, KeyError> {
     Ok(Checked { keys, warnings })
 }
 
+#[cfg(test)]
+mod rotation_tests;
 #[cfg(test)]
 mod tests;

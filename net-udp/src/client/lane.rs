@@ -30,7 +30,7 @@ use super::config::ClientConfig;
 use super::error::{ClientError, LastResponse};
 use super::queue::lanes::Loan;
 use super::shared::Shared;
-use crate::authentication::{Keys, Tickets};
+use crate::authentication::Tickets;
 use crate::codec::cluster_tag::ClusterTag;
 use crate::codec::{AnyAsk, Outcome};
 use event_loop::Io;
@@ -43,8 +43,6 @@ pub(crate) struct Lane {
     io: Io,
     /// The shared knowledge that `state` was last copied from.
     pub(super) knowledge: Arc<Knowledge>,
-    /// When the file with the authentication keys was last reloaded.
-    keys_read: Time,
 }
 
 /// The callers that wait for a request.
@@ -91,7 +89,6 @@ impl Lane {
             knowledge: Arc::new(state.knowledge()),
             state,
             io: Io::new(socket, HostNames::new(config, opened.local)),
-            keys_read: system.clock.now(),
         }))
     }
 
@@ -128,7 +125,6 @@ impl Lane {
         if until <= self.now() {
             return Err(self.state.timed_out(LastResponse::NotSent, false));
         }
-        self.read_key_file();
         let Lane { state, io, .. } = self;
         let servers = &mut state.servers;
         let known = (io.names).await_address(shared, outside, servers, target.only(), until)?;
@@ -227,16 +223,5 @@ impl Lane {
     /// The address to which requests for this node are sent.
     pub(super) fn address(&self, id: NodeId) -> Option<SocketAddr> {
         self.state.servers.address(id)
-    }
-
-    /// Reloads the authentication keys if `Keys::INTERVAL` has passed since the last reload.
-    fn read_key_file(&mut self) {
-        let now = self.now();
-        if let Some(keys) = &self.state.config.keys
-            && now >= self.keys_read + Keys::INTERVAL
-        {
-            self.keys_read = now;
-            keys.reload_and_log(Keys::read_again);
-        }
     }
 }

@@ -98,8 +98,15 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
         self.seal(datagram, to, |socket, bytes| socket.send_bytes(bytes, to))
     }
 
+    /// Reloads the key file if that is due. This may block, so `send` leaves it to its callers, of
+    /// which the failure detector must not wait.
+    pub(crate) fn refresh_keys(&self) {
+        self.keys.iter().for_each(Keys::reload_if_stale);
+    }
+
     /// Sends everything in the outbox. A send error is treated like a lost datagram.
     pub(crate) fn flush(&mut self, outbox: &mut Outbox) {
+        self.refresh_keys();
         let cluster = outbox.cluster;
         for (to, transmit) in outbox.drain() {
             match transmit {
