@@ -23,5 +23,5 @@ pub(crate) mod tickets;
 pub(crate) use envelope::OVERHEAD;
 pub(crate) use envelope::{OUTDATED, Refused, is_max_datagram, is_sealed, open, room, seal};
 pub(crate) use keys::KeyRing;
-pub use keys::{KeyError, Keys};
+pub use keys::{Fingerprint, KeyError, Keys};
 pub(crate) use tickets::{RENEW, Tickets};

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use biglock::storage::descriptor_limit::explain;
 use biglock::{Clock, Time};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::key_mistakes::likely_mistakes;
@@ -30,6 +31,7 @@ const MAX_KEYS: usize = 8;
 /// other, and from any other use of the same secret.
 const MAC_CONTEXT: &str = "biglock 2026-12-22 keyed hash of datagrams";
 const ENCRYPTION_CONTEXT: &str = "biglock 2027-01-05 encryption of datagrams";
+const FINGERPRINT_CONTEXT: &str = "biglock 2027-01-08 fingerprint of a key";
 
 /// The shared keys of a cluster. A socket with keys encrypts with the first one, accepts datagrams
 /// that were encrypted with any of them, and drops all others. Clones share the keys.
@@ -81,11 +83,29 @@ struct Current {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct KeyRing(Arc<[Derived]>);
 
-/// The two keys that are derived from one line of the key file.
+/// What is derived from one line of the key file.
 #[derive(PartialEq, Eq)]
 struct Derived {
     mac: [u8; HASH],
     encryption_root: [u8; HASH],
+    fingerprint: Fingerprint,
+}
+
+/// Identifies a key in logs and in the status, without revealing it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fingerprint(u32);
+
+impl Fingerprint {
+    fn of(secret: &[u8]) -> Fingerprint {
+        let [a, b, c, d, ..] = blake3::derive_key(FINGERPRINT_CONTEXT, secret);
+        Fingerprint(u32::from_be_bytes([a, b, c, d]))
+    }
+}
+
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", self.0)
+    }
 }
 
 /// Validated keys, with warnings about likely mistakes in them.
@@ -290,7 +310,13 @@ impl Keys {
         let reloaded = self.reload_with(read);
         let is_new = self.current().last_error.is_new(&reloaded);
         match reloaded {
-            Ok(true) => tracing::info!("the key file has changed: the new keys are in use"),
+            Ok(true) => {
+                let keys = Vec::from_iter(self.fingerprints().iter().map(ToString::to_string));
+                tracing::info!(
+                    "reloaded the key file, and now uses the keys {}",
+                    keys.join(", ")
+                );
+            }
             Err(error) if is_new => tracing::warn!(%error, "the former keys remain in use"),
             _ => {}
         }
@@ -299,6 +325,11 @@ impl Keys {
     fn current(&self) -> MutexGuard<'_, Current> {
         let current = self.0.current.lock();
         current.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The fingerprints of the keys that are in use now, in the order of the file.
+    pub(crate) fn fingerprints(&self) -> Vec<Fingerprint> {
+        self.ring().0.iter().map(|key| key.fingerprint).collect()
     }
 
     /// The keys that are in use now.
@@ -404,6 +435,7 @@ fn derive(place: &str, secrets: &[&[u8]]) -> Result<Checked, KeyError> {
     let derive = |secret: &&[u8]| Derived {
         mac: blake3::derive_key(MAC_CONTEXT, secret),
         encryption_root: blake3::derive_key(ENCRYPTION_CONTEXT, secret),
+        fingerprint: Fingerprint::of(secret),
     };
     let keys = KeyRing(secrets.iter().map(derive).collect());
     Ok(Checked { keys, warnings })

@@ -42,6 +42,7 @@ pub(super) mod kind {
     pub(crate) const ACK: u8 = 8;
     pub(crate) const STATUS_DETAILS: u8 = 16;
     pub(crate) const PROBE_PORT: u8 = 17;
+    pub(crate) const LOOKUP_STATUS: u8 = 18;
 }
 
 /// The sender ID in datagrams that do not come from a node, such as client and status requests.

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use biglock::Outside;
 
 use super::Server;
-use crate::codec::{self, Details, Report, STATUS_DATAGRAM};
+use crate::authentication::Keys;
+use crate::codec::{self, Details, LookupStatus, Report, STATUS_DATAGRAM};
 
 impl Server {
     /// Answers a status request. The reply is never larger than the request, which prevents traffic
@@ -18,6 +19,15 @@ impl Server {
             let port = link.socket().ok().and_then(|socket| socket.probe_port());
             let encoded = codec::encode_port(buffer, link.cluster, link.id, port);
             (encoded, "probe port")
+        } else if codec::asks_for_lookups(request) {
+            let keys = link
+                .keys
+                .as_ref()
+                .map(Keys::fingerprints)
+                .unwrap_or_default();
+            let status = LookupStatus { keys };
+            let encoded = codec::encode_lookups(buffer, link.cluster, link.id, &status);
+            (encoded, "lookup status")
         } else if codec::asks_for_details(request) {
             let details = Details {
                 status: status.details,

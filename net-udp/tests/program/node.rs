@@ -242,7 +242,7 @@ fn status_prints_the_state_of_a_node() {
     for line in [
         "# TYPE biglock_elections_won_total counter\nbiglock_elections_won_total{node=\"1\"} 1\n",
         "\nbiglock_commit_seconds{node=\"1\",quantile=\"0.5\"} ",
-        "\nbiglock_udp_status_requests_total{node=\"1\"} 5\n",
+        "\nbiglock_udp_status_requests_total{node=\"1\"} 7\n",
         "\nbiglock_udp_unauthenticated_total{node=\"1\"} 0\n",
         "\nbiglock_udp_replayed_total{node=\"1\"} 0\n",
     ] {

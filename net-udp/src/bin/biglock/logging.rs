@@ -1,6 +1,6 @@
 //! Sets up logging. Warnings and log lines go to standard error, so they never mix with results. A
-//! node prints warnings and changes of leader or members by default, unless `RUST_LOG` sets a level
-//! that excludes them.
+//! node prints warnings and changes of leader, members or keys by default, unless `RUST_LOG` sets a
+//! level that excludes them.
 
 pub mod line_queue;
 pub mod stderr;
@@ -32,6 +32,7 @@ fn warnings() -> Targets {
 fn node_defaults<S>() -> impl Filter<S> {
     let targets = warnings()
         .with_target("biglock::node", LevelFilter::INFO)
+        .with_target("biglock_udp::authentication::keys", LevelFilter::INFO)
         // The line about the lost leader already names this cause.
         .with_target("biglock::node::process_checks", LevelFilter::WARN);
     // Leave out the terms in which no leader is known, because each election begins one.

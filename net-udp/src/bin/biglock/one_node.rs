@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use biglock::NodeId;
+use biglock_udp::codec::LookupStatus;
+use biglock_udp::internals::query_lookups;
 use biglock_udp::{Details, Keys, NodeAddress, Report, find_node, query_details_with_keys};
 
 use crate::node::settings::{NodeOptions, toml_file};
@@ -63,12 +65,22 @@ pub struct OneNode {
     key_file: Option<PathBuf>,
 }
 
-/// A node's replies to the status and details queries.
+/// A node's replies to the status queries.
 pub struct Answers {
     /// The IP address that has replied.
     pub at: SocketAddr,
     pub report: Report,
     pub details: Details,
+    /// `None` if the node runs release 0.4.0.
+    pub lookups: Option<LookupStatus>,
+}
+
+impl Answers {
+    /// The fingerprints of the node's keys, unless its release does not report them.
+    pub fn fingerprints(&self) -> Option<Vec<String>> {
+        let keys = &self.lookups.as_ref()?.keys;
+        Some(keys.iter().map(ToString::to_string).collect())
+    }
 }
 
 impl OneNode {
@@ -111,6 +123,7 @@ impl OneNode {
             at,
             report,
             details,
+            lookups: query_lookups(at, self.cluster, timeout, keys)?,
         })
     }
 }
