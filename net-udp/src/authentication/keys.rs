@@ -122,12 +122,26 @@ impl Checked {
     }
 }
 
+/// How to make a container's secret both private and readable.
+const IN_CONTAINERS: &str = "In Kubernetes, set the secret's `defaultMode` to 0440, and also the \
+    pod's `fsGroup` unless it runs as root. With Docker Compose, change the file on the host";
+
+fn why_unreadable(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => format!(
+            "{error} (let this process enter its directory, and give the file mode 640 and a group \
+             of this process. {IN_CONTAINERS})"
+        ),
+        _ => explain(error),
+    }
+}
+
 /// Why keys cannot be used. The message never contains a part of a key.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum KeyError {
     /// The file cannot be read.
-    #[error("cannot read the key file {}: {}", .file.display(), explain(.source))]
+    #[error("cannot read the key file {}: {}", .file.display(), why_unreadable(.source))]
     Unreadable {
         /// The file.
         file: PathBuf,
@@ -137,8 +151,8 @@ pub enum KeyError {
     /// Other users of the machine can read or change the file.
     #[error(
         "other users can read or change the key file {file}, which has mode {mode:03o}: run \
-         `chmod 600 {file}`, or mount a container's secret with mode 0400 or 0440 (`defaultMode` \
-         in Kubernetes, `mode` in Docker)",
+         `chmod 600 {file}` if this process runs as its owner, and otherwise give it mode 640 and \
+         a group of this process. {IN_CONTAINERS}",
         file = .file.display()
     )]
     Exposed {

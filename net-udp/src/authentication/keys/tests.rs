@@ -71,3 +71,21 @@ fn the_debug_format_does_not_show_keys() {
     let keys = Keys::new([OLD]).unwrap();
     assert_eq!(format!("{keys:?}"), "Keys { file: None, .. }");
 }
+
+#[test]
+fn the_advice_on_permissions_also_works_for_a_process_that_does_not_own_the_file() {
+    let (file, source) = (
+        PathBuf::from("keys"),
+        io::ErrorKind::PermissionDenied.into(),
+    );
+    let exposed = KeyError::Exposed {
+        file: file.clone(),
+        mode: 0o644,
+    };
+    for error in [exposed, KeyError::Unreadable { file, source }] {
+        let text = error.to_string();
+        for words in ["mode 640 and a group", "`fsGroup`", "on the host"] {
+            assert!(text.contains(words), "{text}");
+        }
+    }
+}
