@@ -380,7 +380,7 @@ fn nodes_and_commands_share_a_key_file() {
         "--memory",
         "--peers=3=127.0.0.1:1",
     ];
-    run(&[&node[..], &[&short]].concat()).failed_with(&["key 1 has 6 characters"]);
+    run(&[&node[..], &[&short]].concat()).gave_up(&["key 1 has 6 characters"]);
     run(&[&node[..], &["--key-file=/nowhere/keys"]].concat())
         .failed_with(&["cannot read the key file /nowhere/keys"]);
 }

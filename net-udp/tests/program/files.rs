@@ -55,7 +55,7 @@ fn the_key_file_of_a_node_and_of_each_command_may_be_a_pipe() {
 fn the_settings_and_the_trace_may_be_pipes() {
     let flags = ["--config=/dev/stdin", "--trace=/dev/stdout"];
     let node = with_input("max-datagram = 100", &[&ALONE[..], &flags].concat());
-    node.ended().failed_with(&["max_datagram is 100 bytes"]);
+    node.ended().gave_up(&["max_datagram is 100 bytes"]);
     let node = with_input("seed = 1", &[&ALONE[..], &flags].concat());
     node.error_line(&["listens on"]);
     node.line(&["{", "term"]);
@@ -74,7 +74,8 @@ fn an_endless_file_is_refused() {
         (&["status", &cluster.addresses[0]][..], "--key-file"),
     ] {
         let ended = run(&[command, &[flag, "/dev/zero"]].concat());
-        ended.failed_with(&["/dev/zero", "limit of 1 MiB"]);
+        let status = if flag == "--config" { 78 } else { 1 };
+        ended.exited_with(status, &["/dev/zero", "limit of 1 MiB"]);
     }
 }
 
@@ -88,7 +89,7 @@ fn an_error_in_the_settings_shows_neither_a_long_line_nor_a_key() {
     ] {
         fs::write(&file, format!("# Another file\n{line}")).expect("a file");
         let ended = Program::start(biglock(&["node", "--config"]).arg(file.path())).ended();
-        ended.failed_with(&["is not valid TOML: line 2: "]);
+        ended.gave_up(&["is not valid TOML: line 2: "]);
         assert!(!ended.stderr.contains(KEY), "{ended:?}");
     }
 }

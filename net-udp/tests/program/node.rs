@@ -65,7 +65,9 @@ fn a_node_reports_every_change_and_loads_its_vote_again() {
         ended.succeeded();
         assert!(ended.stdout.contains("\"event\":\"stopped\""), "{ended:?}");
         let logged = ended.stderr.split_once(" INFO ").expect("a line").1;
-        assert_eq!(logged, format!("node 1 leads term {now}\n"));
+        let lines = Vec::from_iter(logged.lines());
+        assert_eq!(lines[0], format!("node 1 leads term {now}"));
+        assert!(lines.len() == 2 && lines[1].contains("SIGTERM"), "{logged}");
     }
 }
 
@@ -94,7 +96,7 @@ fn a_data_folder_keeps_the_initial_members() {
     );
     node.signal(Signal::TERM);
     node.ended().succeeded();
-    durable(folder.path()).ended().failed_with(&[
+    durable(folder.path()).ended().gave_up(&[
         "members 1, 2, 3",
         "`peers` lists the members; node 1 always counts",
     ]);
@@ -387,7 +389,7 @@ fn rust_log_enables_logging() {
     }
 
     let bad = logging("biglock=loud").ended();
-    bad.failed_with(&["RUST_LOG is \"biglock=loud\"", "write for example"]);
+    bad.gave_up(&["RUST_LOG is \"biglock=loud\"", "write for example"]);
 }
 
 #[test]

@@ -201,7 +201,7 @@ fn the_last_holder_stops_for_good_and_its_writes_can_be_read() {
     let start = || Program::start(&mut nodes.cluster.command(1, &nodes.cluster.servers(3)));
     let remedy = "run `biglock recover` on it";
     (start().ended()).failed_with(&["stopped because its leader", "old image", remedy]);
-    (start().ended()).failed_with(&["its last leader", "old image", remedy]);
+    (start().ended()).gave_up(&["its last leader", "old image", remedy]);
 
     nodes.expect_recovered(1, 4, "last");
     assert_eq!(nodes.run(&["get", "key"]).stdout, "old\n");

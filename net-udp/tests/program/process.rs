@@ -108,6 +108,12 @@ impl Ended {
         self.exited_with(1, words);
     }
 
+    /// Checks that a node failed for good, with status 78, and printed all of `words`.
+    #[track_caller]
+    pub fn gave_up(&self, words: &[&str]) {
+        self.exited_with(78, words);
+    }
+
     /// Checks that the program failed with this status, and printed all of `words`.
     #[track_caller]
     pub fn exited_with(&self, status: i32, words: &[&str]) {

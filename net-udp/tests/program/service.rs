@@ -1,6 +1,8 @@
-//! A node as a service of Unix: output that is not read, and `nohup`.
+//! A node as a service of Unix: output that is not read, `nohup`, and the systemd unit.
 
+use std::fs;
 use std::io::Write;
+use std::net::UdpSocket;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
@@ -8,7 +10,7 @@ use std::process::Command;
 use biglock_launcher::{Process, Signal};
 
 use crate::cluster::Cluster;
-use crate::process::{Program, biglock, run, until};
+use crate::process::{Ended, Program, biglock, run, until};
 
 /// The arguments of the only node of a cluster, and the flag for its clients.
 fn single_node() -> ([String; 6], String) {
@@ -54,4 +56,105 @@ fn a_node_under_nohup_outlives_its_terminal() {
     run(&["put", "key", "value", &servers, "--timeout-ms=30000"]).succeeded();
     node.signal(Signal::TERM);
     node.ended().succeeded();
+}
+
+/// Whether the shipped unit starts a node again after this exit.
+fn is_restarted(ended: &Ended) -> bool {
+    let unit = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/biglock.service");
+    let unit = fs::read_to_string(unit).expect("the unit");
+    let value = |key| {
+        unit.lines()
+            .find_map(|line| line.strip_prefix(key))
+            .expect(key)
+    };
+    assert_eq!(
+        [value("Restart="), value("StartLimitIntervalSec=")],
+        ["always", "0"]
+    );
+    let code = ended.status.code().expect("an exit status").to_string();
+    !value("RestartPreventExitStatus=")
+        .split(' ')
+        .any(|it| it == code)
+}
+
+#[test]
+fn a_signal_that_stops_a_node_is_logged_and_the_unit_restarts_the_node() {
+    for (signal, name) in [
+        (Signal::HUP, "SIGHUP"),
+        (Signal::INT, "SIGINT"),
+        (Signal::TERM, "SIGTERM"),
+    ] {
+        // The tests themselves may run under `nohup`.
+        let mut shell = Command::new("sh");
+        if signal == Signal::HUP
+            && shell
+                .args(["-c", "kill -s HUP $$"])
+                .status()
+                .unwrap()
+                .success()
+        {
+            continue;
+        }
+        let node = Program::start(biglock(&[]).args(single_node().0));
+        node.line(&["started"]);
+        node.signal(signal);
+        let ended = node.ended();
+        ended.exited_with(0, &[&format!("received {name}: stopping")]);
+        assert!(is_restarted(&ended));
+    }
+}
+
+#[test]
+fn the_unit_gives_up_only_if_a_retry_cannot_help() {
+    let cluster = Cluster::reserve(1);
+    let folder = cluster.folder.path();
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
+    let in_use = format!("listen = '{}'", socket.local_addr().expect("an address"));
+    cluster.key_file("short", "secret");
+    cluster.key_file("empty", "");
+    for (line, words, is_retried) in [
+        ("id = 0", "node IDs start at 1", false),
+        ("not TOML", "not valid TOML", false),
+        ("max-datagram = 100", "max_datagram", false),
+        ("key-file = 'short'", "6 characters", false),
+        ("key-file = 'empty'", "has no key", true),
+        ("key-file = 'missing'", "cannot read the key file", true),
+        ("data = 'unmounted'", "volume is mounted", true),
+        ("listen = '[fe80::1%absent0]:1'", "interface", true),
+        ("peers = ['1=[fe80::1%absent0]:1']", "cannot resolve", true),
+        (&in_use, "cannot listen", true),
+    ] {
+        let usual = [
+            "id = 1",
+            "listen = '127.0.0.1:0'",
+            "peers = ['1=127.0.0.1:1']",
+            "memory = true",
+        ];
+        let key = line
+            .split(' ')
+            .next()
+            .expect("a word")
+            .replace("data", "memory");
+        let mut lines = Vec::from_iter(usual.into_iter().filter(|it| !it.starts_with(&key)));
+        lines.push(line);
+        fs::write(folder.join("node.toml"), lines.join("\n")).expect("a file");
+        let mut command = biglock(&["node", "--config=node.toml"]);
+        let ended = Program::start(command.current_dir(folder)).ended();
+        ended.exited_with(if is_retried { 1 } else { 78 }, &[words]);
+        assert_eq!(is_restarted(&ended), is_retried, "{line}");
+    }
+    assert!(!is_restarted(&run(&["node", "--no-such-flag"])));
+}
+
+/// A limit on the size of files stands for a full disk.
+#[test]
+fn the_unit_restarts_a_node_that_cannot_write() {
+    let cluster = Cluster::reserve(1);
+    let node = cluster.command(1, &cluster.servers(1));
+    biglock_launcher::init_new_directory(&node).expect("a data directory");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "trap '' XFSZ; ulimit -f 0; exec \"$0\" \"$@\""]);
+    let ended = Program::start(shell.arg(node.get_program()).args(node.get_args())).ended();
+    ended.failed_with(&["File too large"]);
+    assert!(is_restarted(&ended));
 }

@@ -111,8 +111,8 @@ fn an_error_in_the_file_names_the_file_the_key_and_a_remedy() {
         let peers = if has_peers { "" } else { PEERS };
         let (_folder, path) = file(format!("{GOOD}{peers}{line}\n"));
         let ended = run(&["node", "--config", &path]);
-        ended.failed_with(&[&path]);
-        ended.failed_with(words);
+        ended.gave_up(&[&path]);
+        ended.gave_up(words);
     }
 }
 
@@ -138,11 +138,11 @@ fn a_file_is_read_in_each_encoding_of_unicode_and_refused_in_others() {
     let utf32 = marked.chars().flat_map(|c| u32::from(c).to_le_bytes());
     for bytes in [latin_1, utf16(GOOD), utf32.collect()] {
         let (_folder, path) = file(&bytes);
-        run(&["node", "--config", &path]).failed_with(&[&path, "save it as UTF-8"]);
+        run(&["node", "--config", &path]).gave_up(&[&path, "save it as UTF-8"]);
     }
     let (folder, _) = file("");
     let path = folder.path().to_str().expect("a plain path");
-    run(&["node", "--config", path]).failed_with(&[path, "check the path after --config"]);
+    run(&["node", "--config", path]).gave_up(&[path, "check the path after --config"]);
 }
 
 /// The flag accepts such a list, too.
@@ -173,28 +173,28 @@ fn a_data_folder_that_cannot_be_one_is_refused() {
 
 #[test]
 fn a_missing_setting_is_named_with_its_flag() {
-    run(&["node"]).failed_with(&["the flags", "`id` is missing", "--id 1"]);
-    run(&["node", "--id=1"]).failed_with(&["`listen` is missing", "--listen 127.0.0.1:7001"]);
-    run(&["node", "--id=1", "--listen=127.0.0.1:0"]).failed_with(&["`data` is missing", "--data"]);
+    run(&["node"]).gave_up(&["the flags", "`id` is missing", "--id 1"]);
+    run(&["node", "--id=1"]).gave_up(&["`listen` is missing", "--listen 127.0.0.1:7001"]);
+    run(&["node", "--id=1", "--listen=127.0.0.1:0"]).gave_up(&["`data` is missing", "--data"]);
     let alone = ["node", "--id=1", "--listen=127.0.0.1:0", "--memory"];
-    run(&alone).failed_with(&["`peers` is missing", "--peers 1=127.0.0.1:0"]);
+    run(&alone).gave_up(&["`peers` is missing", "--peers 1=127.0.0.1:0"]);
     let small = ["--peers=1=127.0.0.1:1", "--max-datagram=100"];
-    run(&[&alone[..], &small].concat()).failed_with(&["max_datagram is 100 bytes", "1200"]);
+    run(&[&alone[..], &small].concat()).gave_up(&["max_datagram is 100 bytes", "1200"]);
     let twice = ["--listen=127.0.0.1:7", "--peers=2=127.0.0.1:7"];
     run(&[&["node", "--id=1", "--memory"], &twice[..]].concat())
-        .failed_with(&["node 2 has the address of this node, 127.0.0.1:7"]);
+        .gave_up(&["node 2 has the address of this node, 127.0.0.1:7"]);
     let any = ["--listen=0.0.0.0:7", "--peers=2=127.0.0.1:7"];
     run(&[&["node", "--id=1", "--memory"], &any[..]].concat())
-        .failed_with(&["node 2 has the address of this node, 127.0.0.1:7"]);
+        .gave_up(&["node 2 has the address of this node, 127.0.0.1:7"]);
     let all = ["--listen=255.255.255.255:7", "--peers=1=255.255.255.255:7"];
-    run(&[&["node", "--id=1", "--memory"], &all[..]].concat()).failed_with(&[
+    run(&[&["node", "--id=1", "--memory"], &all[..]].concat()).gave_up(&[
         "`listen` is 255.255.255.255:7",
         "not the address of one machine",
     ]);
     let mixed = ["--listen=[::1]:7", "--peers=2=127.0.0.1:7"];
     run(&[&["node", "--id=1", "--memory"], &mixed[..]].concat())
-        .failed_with(&["cannot send to node 2", "IPv6 addresses for all"]);
-    run(&["node", "--config=/nowhere/node.toml"]).failed_with(&["cannot read /nowhere/node.toml"]);
+        .gave_up(&["cannot send to node 2", "IPv6 addresses for all"]);
+    run(&["node", "--config=/nowhere/node.toml"]).gave_up(&["cannot read /nowhere/node.toml"]);
 }
 
 #[test]

@@ -49,5 +49,6 @@ fn a_later_signal_ends_a_node_that_cannot_stop() {
         }
         !runs
     });
-    assert_eq!(node.ended().status.code(), Some(1));
+    node.ended()
+        .failed_with(&["received SIGTERM: stopping", "exiting at once"]);
 }

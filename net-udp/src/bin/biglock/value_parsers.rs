@@ -130,14 +130,21 @@ pub fn address(text: &str) -> Result<NodeAddress, String> {
         .map_err(|why: biglock_udp::InvalidAddress| why.to_string())
 }
 
+/// The error for an address to listen on whose network interface does not exist.
+pub const NO_INTERFACE: &str = "its network interface does not exist: correct the name after `%`";
+
 /// Parses an address to listen on.
 pub fn ip_address(text: &str) -> Result<SocketAddr, String> {
-    let ip = address(text).ok().and_then(|address| match address.ip() {
+    let ip = match address(text) {
         // For a scoped IPv6 address such as `fe80::1%eth0`, the resolver converts the interface
         // name to its index. That is a local lookup, without DNS.
-        None if text.contains('%') => address.resolve().ok()?.first().copied(),
-        ip => ip,
-    });
+        Ok(address) if address.ip().is_none() && text.contains('%') => address
+            .resolve()
+            .map_err(|_| NO_INTERFACE)?
+            .first()
+            .copied(),
+        parsed => parsed.ok().and_then(|address| address.ip()),
+    };
     ip.ok_or("an IP address with a port is expected: write for example 127.0.0.1:7001".into())
 }
 
