@@ -19,6 +19,13 @@ const FOR_LOOKUPS: u8 = 4;
 pub struct LookupStatus {
     /// The fingerprints of the node's keys (4 bytes each), in the order of its key file.
     pub keys: Vec<Fingerprint>,
+    /// Up to three host names of nodes, with their ports, that the node cannot resolve at present.
+    pub unresolved: Vec<String>,
+}
+
+impl LookupStatus {
+    /// No more names of the maximum length fit into a datagram.
+    pub(crate) const MAX_NAMES: usize = 3;
 }
 
 /// Encodes a request for a [`LookupStatus`], padded to the size of the largest reply.
@@ -65,12 +72,32 @@ mod tests {
             .unwrap()
             .fingerprints();
         assert_eq!(keys[0].to_string(), "497ff45a");
-        let status = LookupStatus { keys };
+        let unresolved = vec!["a:1".into()];
+        let status = LookupStatus { keys, unresolved };
         let buffer = &mut [0; STATUS_DATAGRAM];
         let bytes = encode_lookups(buffer, 7, NodeId(3), &status).unwrap();
         let hex = String::from_iter(bytes[17..].iter().map(|byte| format!("{byte:02x}")));
-        assert_eq!(hex, concat!("12", "0000000000000001497ff45a"));
+        assert_eq!(
+            hex,
+            concat!(
+                "12",
+                "0000000000000001497ff45a",
+                "0000000000000001",
+                "0000000000000003613a31"
+            )
+        );
         assert_eq!(decode_lookups(bytes, 7), Ok(Some(status)));
+    }
+
+    #[test]
+    fn the_longest_reply_fits_into_a_datagram() {
+        let status = LookupStatus {
+            keys: Keys::new(vec!["k".repeat(32); 8]).unwrap().fingerprints(),
+            unresolved: vec!["a".repeat(254) + ":65535"; LookupStatus::MAX_NAMES],
+        };
+        let buffer = &mut [0; STATUS_DATAGRAM];
+        let length = encode_lookups(buffer, 7, NodeId(3), &status).unwrap().len();
+        assert!(length + crate::authentication::OVERHEAD <= STATUS_DATAGRAM);
     }
 
     #[test]

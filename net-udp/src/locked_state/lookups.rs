@@ -31,6 +31,8 @@ pub(crate) struct Schedule {
     /// The earliest time to which `hurry` can move the next lookup.
     pub(crate) not_before: Time,
     last_error: LastError,
+    /// Whether the latest lookup has succeeded. False until the first one ends.
+    has_succeeded: bool,
 }
 
 #[derive(Default)]
@@ -81,6 +83,17 @@ impl Lookups {
     ) -> Option<bool> {
         let schedule = self.0.get_mut(subject)?;
         (schedule.due, schedule.not_before) = (now + INTERVAL, now + SHORTEST_PAUSE);
+        schedule.has_succeeded = found.is_ok();
         Some(schedule.last_error.is_new(found))
+    }
+
+    /// The host names whose latest lookup has failed, or whose first one has not ended.
+    pub(crate) fn unresolved(&self) -> impl Iterator<Item = &NodeAddress> {
+        self.0
+            .iter()
+            .filter_map(|(subject, schedule)| match subject {
+                Subject::Host(name) if !schedule.has_succeeded => Some(name),
+                _ => None,
+            })
     }
 }

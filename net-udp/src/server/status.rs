@@ -25,7 +25,11 @@ impl Server {
                 .as_ref()
                 .map(Keys::fingerprints)
                 .unwrap_or_default();
-            let status = LookupStatus { keys };
+            let unresolved = link.enter(outside, "list unresolved names", |state| {
+                let names = state.lookups.unresolved().take(LookupStatus::MAX_NAMES);
+                names.map(ToString::to_string).collect()
+            });
+            let status = LookupStatus { keys, unresolved };
             let encoded = codec::encode_lookups(buffer, link.cluster, link.id, &status);
             (encoded, "lookup status")
         } else if codec::asks_for_details(request) {

@@ -2,9 +2,10 @@
 
 use biglock_doubles::fixed_bytes::{Checks, samples};
 use biglock_udp::codec::{
-    AnyAsk, CallOutcome, ClientReply, ClientRequest, Counters, Details, MemberInfo,
+    AnyAsk, CallOutcome, ClientReply, ClientRequest, Counters, Details, LookupStatus, MemberInfo,
     NumberedCommand, Outcome, Refused, Report, RequestBody,
 };
+use biglock_udp::internals::Fingerprint;
 
 const SAMPLES: &str = include_str!("fixed_bytes/samples.txt");
 
@@ -17,6 +18,8 @@ fn every_public_type_keeps_its_bytes() {
     checks.check::<ClientRequest>();
     checks.check::<Counters>();
     checks.check::<Details>();
+    checks.check::<Fingerprint>();
+    checks.check::<LookupStatus>();
     checks.check::<MemberInfo>();
     checks.check::<NumberedCommand>();
     checks.check::<Outcome>();

@@ -16,6 +16,9 @@ use crate::value_parsers;
 /// How long a single check waits for each answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+const PUBLISH_NAMES: &str = "a node's name must resolve before the node is ready; in Kubernetes, \
+    set `publishNotReadyAddresses` and `podManagementPolicy: Parallel`";
+
 /// Check that a node is a working member, for a readiness probe or a rolling restart
 ///
 /// Exits with 0 only if the node is an accepted member, has applied everything that was committed
@@ -65,7 +68,10 @@ fn check(node: &OneNode, keys: Option<&Keys>, wait: Duration) -> anyhow::Result<
 
 fn check_status(
     Answers {
-        report, details, ..
+        report,
+        details,
+        lookups,
+        ..
     }: &Answers,
 ) -> anyhow::Result<()> {
     let Status {
@@ -92,7 +98,14 @@ fn check_status(
             .mismatches()
             .filter(|_| !matches!(why, NoLeader::Mismatched(_)));
         let why = String::from_iter(refusals.map(|it| format!("{it}; "))) + &why.to_string();
-        bail!(Negative::NoLeader(format!("{id} has no leader: {why}")));
+        let names = lookups.as_ref().map(|it| it.unresolved.join(", "));
+        let cause = match names.filter(|names| !names.is_empty()) {
+            Some(names) => format!("it cannot resolve {names} ({PUBLISH_NAMES}); "),
+            None => String::new(),
+        };
+        bail!(Negative::NoLeader(format!(
+            "{id} has no leader: {cause}{why}"
+        )));
     }
     ensure!(
         members.contains(id) || learners.contains(id),
