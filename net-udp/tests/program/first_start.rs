@@ -47,6 +47,21 @@ fn init_refuses_a_list_that_no_peer_could_expose() {
     init(&cluster, &one, &["--single-node"]).succeeded();
 }
 
+#[test]
+fn init_refuses_an_address_that_members_add_would_refuse() {
+    let cluster = Cluster::reserve(1);
+    let address = |length: usize| format!("{}.invalid:7001", "a".repeat(length - 13));
+    let with_other = |length| format!("{},2={}", cluster.servers(1), address(length));
+    let own = format!("1={},2=127.0.0.1:1", address(65));
+    for (peers, flags) in [(&with_other(65), &[][..]), (&own, &[]), (&own, &["--join"])] {
+        init(&cluster, peers, flags).failed_with(&["has 65 bytes", "at most 64 bytes"]);
+        assert!(!cluster.data(1).exists());
+    }
+    init(&cluster, &with_other(64), &[]).succeeded();
+    fs::remove_dir_all(cluster.data(1)).unwrap();
+    init(&cluster, &with_other(65), &["--join"]).succeeded();
+}
+
 /// Checks that node 1 says these words in its log and its status, and that a client repeats them.
 fn expect_reason(cluster: &Cluster, words: &str) {
     cluster.nodes[0].error_line(&["no leader", words]);

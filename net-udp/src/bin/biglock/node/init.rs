@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
+use biglock::raft::MAX_ADDRESS;
 use biglock::{Config, DiskStorage, Outside};
 
 use super::plausibility;
@@ -30,6 +31,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         bail!("a node with `memory` has no directory to create: start it with `biglock node`");
     };
     new_folder::refuse_unfinished(folder)?;
+    check_address_lengths(&settings)?;
     let warnings = plausibility::check(&settings, true)?;
     check_members(&settings, args.single_node)?;
     create(&settings.config, folder)?;
@@ -42,6 +44,25 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             "created {folder} for {id}: start it with `biglock node` and the same settings"
         ))?)
     })
+}
+
+/// Refuses an address that `members add` would refuse. The addresses of the initial members are not
+/// stored in the log, so the limit would otherwise show only when one of them is replaced.
+///
+/// A joining node may list existing members with longer addresses, which `init` once accepted.
+fn check_address_lengths(settings: &Settings) -> anyhow::Result<()> {
+    let is_initial = !settings.config.members.is_empty();
+    let others = settings.hosts.values().filter(|_| is_initial);
+    for address in settings.own_entry.iter().chain(others) {
+        let length = address.to_string().len();
+        ensure!(
+            length <= MAX_ADDRESS,
+            "`peers`: {address} has {length} bytes, but a member's address has at most \
+             {MAX_ADDRESS} bytes: use a shorter name. Within a Kubernetes namespace, POD.SERVICE \
+             is enough"
+        );
+    }
+    Ok(())
 }
 
 /// Refuses the lists of initial members that no other node could expose as mistakes.
