@@ -1,7 +1,9 @@
 //! Host names in place of IP addresses.
 
-use crate::cluster::Cluster;
-use crate::process::{Program, run, status};
+use biglock_doubles::udp::FakeServer;
+
+use crate::cluster::{Cluster, PATIENT};
+use crate::process::{Program, run, status, until};
 
 /// The address with the name of its host.
 fn named(address: &str) -> String {
@@ -38,6 +40,25 @@ fn nodes_and_clients_accept_host_names() {
     // Only the log names this node to the others.
     assert_eq!(ask(&["transfer", "4"]), "node 4 leads\n");
     ask(&["put", "a", "2"]);
+}
+
+#[test]
+fn a_node_behind_a_nat_lists_itself_by_its_outer_address() {
+    for spelling in [str::to_owned, named] {
+        let cluster = Cluster::reserve(2);
+        let inner = cluster.addresses[0].parse().expect("an address");
+        let nat = FakeServer::relay(None, inner, |datagram| datagram.forward());
+        let outer = nat.address.to_string();
+        let peers = format!("1={},2={}", spelling(&outer), cluster.addresses[1]);
+        let start = |id| Program::start_node(cluster.command(id, &peers).args(PATIENT));
+        let _nodes = [1, 2].map(start);
+        // The node itself answers a client that knows only its address.
+        let members = ["members", "--json", "--servers", &cluster.addresses[0]];
+        until(|| {
+            let listed = serde_json::from_str::<serde_json::Value>(&run(&members).stdout);
+            listed.is_ok_and(|listed| listed["members"][0]["address"] == outer)
+        });
+    }
 }
 
 #[test]
