@@ -66,12 +66,30 @@ fn the_documented_export_keeps_the_previous_file_if_the_output_is_incomplete() {
     }
 }
 
-#[test]
-fn the_alerts_use_only_metrics_that_a_leader_exports() {
+/// The metrics of a leader that has a follower and has committed a write.
+fn of_a_leader() -> String {
     let cluster = Cluster::start(2);
     cluster.run(&["transfer", "1"]).succeeded();
     cluster.expect(&["put", "a", "1"], "");
-    let exported = crate::process::status(&["--metrics", &cluster.addresses[0]]).stdout;
+    crate::process::status(&["--metrics", &cluster.addresses[0]]).stdout
+}
+
+/// These are the rules of `promtool check metrics` that depend on a metric's type.
+#[test]
+fn the_names_and_labels_of_a_leader_fit_their_types() {
+    let exported = of_a_leader();
+    assert!(exported.contains("\nbiglock_commit_seconds{"), "{exported}");
+    for sample in exported.lines().filter(|line| !line.starts_with('#')) {
+        let (name, labels) = sample.split_once('{').expect("labels");
+        let is_a = |kind| exported.contains(&format!("# TYPE {name} {kind}\n"));
+        assert_eq!(labels.contains("quantile="), is_a("summary"), "{sample}");
+        assert_eq!(name.ends_with("_total"), is_a("counter"), "{sample}");
+    }
+}
+
+#[test]
+fn the_alerts_use_only_metrics_that_a_leader_exports() {
+    let exported = of_a_leader();
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/alerts.yml");
     let rules = fs::read_to_string(rules).expect("the rules");
     let words = rules.split(|it: char| !it.is_alphanumeric() && it != '_');

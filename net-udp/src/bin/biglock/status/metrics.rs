@@ -62,7 +62,8 @@ pub fn page(address: &impl Display, report: &Report, details: &Details) -> anyho
             (",quantile=\"1\"", latency.longest.as_secs_f64()),
         ];
         let help = "The time from a proposal to its commit, for the latest 512 proposals.";
-        page.add("biglock_commit_seconds", help, MetricKind::Gauge, quantiles);
+        // Only a summary may have the label `quantile`. Its `_sum` and `_count` are optional.
+        page.add("biglock_commit_seconds", help, "summary", quantiles);
     }
     // Enumerate the transport counters through serde, so that new ones are exported automatically.
     if let Value::Object(mut counters) = serde_json::to_value(report.counters)? {
@@ -94,7 +95,7 @@ impl Page {
         &mut self,
         name: &str,
         help: &str,
-        kind: MetricKind,
+        kind: impl Display,
         values: impl IntoIterator<Item = (&'a str, f64)>,
     ) {
         let mut values = values.into_iter().peekable();
