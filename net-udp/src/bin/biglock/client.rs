@@ -11,7 +11,10 @@ mod transfer;
 
 use std::process::ExitCode;
 
-use crate::errors;
+use serde_json::json;
+
+use crate::errors::{self, Negative};
+use crate::output::print_json;
 use cluster::Cluster;
 pub use members::pause;
 
@@ -47,9 +50,21 @@ pub fn run(command: &Command) -> anyhow::Result<ExitCode> {
     };
     let result = result.inspect_err(|why| cluster.explain_no_leader(why));
     if command.writes() {
-        return result.map_err(errors::of_write);
+        return result.map_err(|why| report_failed_write(cluster, why));
     }
     result
+}
+
+/// Adds to the error whether the write may have run. With `--json`, also prints that as the result.
+fn report_failed_write(cluster: &Cluster, error: anyhow::Error) -> anyhow::Error {
+    let error = errors::of_write(error);
+    // A `cas` that has found another value has printed its result.
+    if cluster.json && !error.is::<Negative>() {
+        let (text, may_have_run) = (errors::with_causes(&error), errors::may_have_run(&error));
+        // If the output is closed, the message and the exit status still report the failure.
+        let _ = print_json(&json!({ "error": text, "may_have_run": may_have_run }));
+    }
+    error
 }
 
 impl Command {
