@@ -279,9 +279,8 @@ fn an_invalid_number_address_or_time_is_refused_with_an_example() {
     run(&["status", "foo"]).misused(&["\"foo\" has no port", "127.0.0.1:7001"]);
     run(&["node", "--id=1", "--memory", "--listen=localhost:7001"])
         .misused(&["an IP address with a port is expected", "127.0.0.1:7001"]);
-    for list in [servers, "1=127.0.0.1:7001"] {
-        run(&["status", list])
-            .misused(&["by its address alone", "`biglock status 127.0.0.1:7001`"]);
+    for args in [["ready", servers], ["status", "1=127.0.0.1:7001"]] {
+        run(&args).misused(&["by its address alone", "`biglock status 127.0.0.1:7001`"]);
     }
     for args in [
         &["transfer", "foo", servers][..],

@@ -11,6 +11,7 @@ mod cluster;
 mod dashes;
 mod demo;
 mod descriptor_limit;
+mod environment;
 mod files;
 mod first_start;
 mod foreign_files;

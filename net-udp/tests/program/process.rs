@@ -28,7 +28,10 @@ pub struct Ended {
 /// A command that runs the program with these arguments.
 pub fn biglock(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_biglock"));
-    command.args(args).env_remove("RUST_LOG");
+    command.args(args);
+    for name in ["RUST_LOG", "BIGLOCK_SERVERS", "BIGLOCK_KEY_FILE"] {
+        command.env_remove(name);
+    }
     command
 }
 

@@ -12,26 +12,40 @@ use biglock_udp::{Details, Keys, NodeAddress, Report, find_node, query_details_w
 
 use crate::node::settings::{NodeOptions, toml_file};
 use crate::value_parsers::{self, Servers};
-use crate::{shell, this_machine};
+use crate::{environment, shell, this_machine};
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct Flags {
     /// The address that the node listens on, e.g. 127.0.0.1:7001
-    #[arg(value_parser = address, required_unless_present = "config")]
+    #[arg(value_parser = address)]
     addr: Option<NodeAddress>,
     /// The node's own configuration file, which supplies its address, cluster number and key file;
     /// the other arguments override it
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The other commands have this flag.
-    #[arg(long, hide = true, value_name = "ID=ADDR", value_parser = one_address)]
-    servers: Option<Servers>,
     /// The cluster number; must match `biglock node --cluster` [default: 1]
     #[arg(long, value_name = "N")]
     cluster: Option<u64>,
-    /// The cluster's key file, as for `biglock node --key-file`
+    /// The cluster's key file, as for `biglock node --key-file` [default without --config:
+    /// $BIGLOCK_KEY_FILE]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
+}
+
+impl Flags {
+    /// Whether the flags select one node.
+    pub fn name_a_node(&self) -> bool {
+        self.addr.is_some() || self.config.is_some()
+    }
+
+    /// The same flags, for the node at `addr`.
+    pub fn at(&self, addr: NodeAddress) -> Flags {
+        let addr = Some(addr);
+        Flags {
+            addr,
+            ..self.clone()
+        }
+    }
 }
 
 /// Parses the node's address. Gives a specific error for the common mistake of using the
@@ -44,15 +58,14 @@ fn address(text: &str) -> Result<NodeAddress, String> {
 }
 
 /// Always fails, with a message that the command takes one address rather than a server list.
-fn one_address(text: &str) -> Result<Servers, String> {
+pub fn one_address(text: &str) -> Result<Servers, String> {
     let Servers(servers) = text.parse()?;
     let first = servers
         .first()
         .map(|peer| shell::word(&peer.addr.to_string()));
     let first = first.unwrap_or_else(|| "127.0.0.1:7001".into());
     Err(format!(
-        "this command asks one node, by its address alone: write for example `biglock status \
-         {first}`"
+        "name one node, by its address alone: write for example `biglock status {first}`"
     ))
 }
 
@@ -87,7 +100,10 @@ impl OneNode {
     pub fn new(flags: &Flags) -> anyhow::Result<OneNode> {
         let file = match &flags.config {
             Some(path) => toml_file::read(path)?.0,
-            None => NodeOptions::default(),
+            None => NodeOptions {
+                key_file: environment::key_file(),
+                ..NodeOptions::default()
+            },
         };
         let listen = file.listen.filter(|at| at.port() != 0);
         let listen = listen.map(|at| this_machine::address_of(at).into());

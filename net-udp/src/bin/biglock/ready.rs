@@ -25,9 +25,13 @@ const PUBLISH_NAMES: &str = "a node's name must resolve before the node is ready
 /// when the command began, and has no damaged or lost files. Otherwise prints the reason. A node is
 /// not ready while its cluster has no leader, so never restart a node because this check fails.
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("addr", |addr| addr.required_unless_present("config")))]
 pub struct Args {
     #[command(flatten)]
     node: one_node::Flags,
+    /// The other commands have this flag.
+    #[arg(long, hide = true, value_name = "ID=ADDR", value_parser = one_node::one_address)]
+    servers: Option<value_parsers::Servers>,
     /// Wait this long for the node to become ready, in milliseconds [default: check once]
     #[arg(long, value_name = "MS", value_parser = value_parsers::millis)]
     timeout_ms: Option<u64>,
