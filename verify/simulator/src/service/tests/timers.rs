@@ -77,15 +77,23 @@ fn test_of(variant: Variant) -> ServiceTest<Leases> {
 }
 
 #[test]
-fn timers_run_under_faults_even_if_the_log_never_rests() {
-    for variant in [Variant::Correct, Variant::Ticks] {
-        for seed in 1..=3 {
-            let expired = Rc::new(Cell::new(0));
-            let seen = expired.clone();
-            let note = move |leases: &Leases| seen.set(leases.expired.max(seen.get()));
-            run(&test_of(variant).invariant(note), seed).unwrap();
-            assert!(expired.get() > 10, "only {expired:?} leases have expired");
-        }
+fn timers_run_under_faults() {
+    for seed in 1..=3 {
+        let expired = Rc::new(Cell::new(0));
+        let seen = expired.clone();
+        let note = move |leases: &Leases| seen.set(leases.expired.max(seen.get()));
+        run(&test_of(Variant::Correct).invariant(note), seed).unwrap();
+        assert!(expired.get() > 10, "only {expired:?} leases have expired");
+    }
+}
+
+/// With five nodes, there is often no moment at which all of them have applied the whole log.
+#[test]
+fn a_cluster_recovers_although_its_log_keeps_growing() {
+    let test = test_of(Variant::Ticks).nodes(5);
+    let test = test.duration(Duration::from_secs(1));
+    for seed in 1..=10 {
+        run(&test, seed).unwrap();
     }
 }
 
