@@ -140,6 +140,18 @@ impl StateMachine for KvStore {
         true
     }
 
+    /// Every command that stores a value adds data, even if it replaces a larger one.
+    fn growth_check(&self) -> Option<fn(&[u8]) -> bool> {
+        use Command::{Append, CompareAndSwap, Put};
+        Some(|command| {
+            let command = Command::decode(command);
+            matches!(
+                command,
+                Ok(Put { .. } | Append { .. } | CompareAndSwap { .. })
+            )
+        })
+    }
+
     /// Equal states have equal snapshots.
     fn snapshot(&mut self) -> Bytes {
         let mut bytes = Vec::new();

@@ -54,7 +54,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A snapshot does not fit. Free disk space, and run biglock snapshot.
+          summary: The disk is nearly full. Delete data, or free or enlarge the disk.
       - alert: BiglockApplyBlocked
         expr: biglock_apply_blocked == 1
         for: 1m

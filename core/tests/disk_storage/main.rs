@@ -12,6 +12,7 @@ mod dense_indexes;
 mod directory_fsync;
 mod file_repair;
 mod former_members;
+mod full_disks;
 mod identity;
 mod lagging_registry;
 mod log_reader;

@@ -14,7 +14,9 @@ use bytes::Bytes;
 use super::outcomes;
 use super::reply::OpenRequest;
 use super::{Reader, Recipient};
-use crate::codec::{BYTES_PER_CALL, CallOutcome, MAX_BATCH_BYTES, MAX_BATCHED_CALL, Outcome};
+use crate::codec::{
+    BYTES_PER_CALL, CallOutcome, MAX_BATCH_BYTES, MAX_BATCHED_CALL, Outcome, Refused,
+};
 
 /// Queries run on the apply thread, and so delay commands. After this time, the node starts no
 /// further query of a batch.
@@ -99,6 +101,8 @@ fn call_outcome(outcome: Outcome) -> Result<CallOutcome, Outcome> {
             CallOutcome::SessionExpired
         }
         Outcome::TooLarge { size, limit } => CallOutcome::TooLarge { size, limit },
+        // The refusal must not fail the other commands, so the client has to ask for it alone.
+        Outcome::Refused(Refused::NoRoom { .. }) => send_alone(0),
         other => return Err(other),
     })
 }

@@ -424,6 +424,10 @@ impl FakeDisk {
 }
 
 impl Folder for FakeDisk {
+    fn free_space(&self) -> Option<u64> {
+        self.room().map(|room| room as u64)
+    }
+
     fn path(&self, name: &str) -> PathBuf {
         PathBuf::from("folder").join(name)
     }

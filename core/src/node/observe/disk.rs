@@ -35,8 +35,8 @@ pub struct DiskStatus {
     /// On a leader: the members that respond, but went three seconds without acknowledging a new
     /// entry and have not caught up since. A member that falls silent is no longer listed.
     pub stalled_followers: BTreeSet<NodeId>,
-    /// Whether the latest snapshot attempt ran out of disk space. The log grows until a snapshot
-    /// succeeds. Not serialized.
+    /// Whether the disk is nearly full, or the latest snapshot attempt ran out of disk space. Not
+    /// serialized.
     #[serde(skip)]
     pub lacks_room: bool,
     /// The number of snapshots that ran out of disk space since the node started. Not serialized.
@@ -91,6 +91,9 @@ pub(crate) enum DiskEvent {
     /// A snapshot did not fit on the disk. Contains the storage's error message.
     LacksRoom(String),
     HasRoom,
+    /// The disk will soon have no space for a snapshot. Contains its free bytes.
+    NearlyFull(u64),
+    NoLongerFull,
     FollowerStalls(NodeId),
     FollowerRecovered(NodeId),
     FollowerLostLog(NodeId),
@@ -109,6 +112,7 @@ pub(crate) struct DiskProblems {
     /// this write is durable, a restart would still need the damaged data.
     replacement_write: Option<WriteId>,
     lacks_room: bool,
+    is_nearly_full: bool,
     abandoned_snapshots: u64,
     refuses_snapshots: bool,
     stalled: StalledFollowers,
@@ -161,6 +165,17 @@ impl DiskProblems {
         }
         if std::mem::take(&mut self.lacks_room) {
             self.events.push(DiskEvent::HasRoom);
+        }
+    }
+
+    pub(crate) fn space_checked(&mut self, is_nearly_full: bool, free: u64) {
+        match (
+            std::mem::replace(&mut self.is_nearly_full, is_nearly_full),
+            is_nearly_full,
+        ) {
+            (false, true) => self.events.push(DiskEvent::NearlyFull(free)),
+            (true, false) => self.events.push(DiskEvent::NoLongerFull),
+            _ => {}
         }
     }
 
@@ -221,7 +236,7 @@ impl DiskProblems {
             failed_reads: self.failed_reads,
             damaged: self.is_replacing || raft.has_damage(),
             stalled_followers: self.stalled.ids(),
-            lacks_room: self.lacks_room,
+            lacks_room: self.lacks_room || self.is_nearly_full,
             abandoned_snapshots: self.abandoned_snapshots,
             ..status
         }

@@ -1,4 +1,5 @@
-//! Keeps a node running when a snapshot does not fit on its disk.
+//! Keeps a node running when a snapshot does not fit on its disk, which
+//! [`free_space`](super::free_space) tries to prevent.
 //!
 //! The node abandons the snapshot and pauses snapshots, with exponential backoff. After the pause,
 //! it only tries again if the log is large enough to need a snapshot, or if a caller asks for one.
@@ -76,6 +77,7 @@ struct Pause {
 impl NodeState {
     /// Handles a snapshot that did not fit on the disk.
     pub(super) fn abandon_snapshot(&mut self, error: StorageError) {
+        self.snapshot_attempt_ended(false);
         self.measures.disk.snapshot_abandoned(&error);
         self.postpone_snapshots(error);
     }
@@ -102,6 +104,7 @@ impl NodeState {
         if !self.raft.has_unwritten_snapshot() {
             self.disk.shortage.covered_bytes = 0;
         }
+        self.snapshot_attempt_ended(true);
         self.measures.disk.snapshot_stored();
         self.resume_snapshots();
     }
@@ -116,14 +119,23 @@ impl NodeState {
         // If the latest snapshot did not fit and is only in memory, ending the pause would write it
         // again, and could fill the disk again. So stay paused until that write is needed: the log
         // on disk is due for compaction, or other writes are queued behind the snapshot.
-        let stored = self.disk.shortage.covered_bytes + self.raft.bytes_since_snapshot();
-        let is_due = stored >= self.raft.settings().snapshot_every || self.holds_write();
+        let is_due = self.is_compaction_due() || self.holds_write();
         (is_due || !self.raft.has_unstored_snapshot()).then_some(end)
+    }
+
+    /// Whether the log on disk is so large that the node will retry a snapshot after the pause.
+    pub(super) fn is_compaction_due(&self) -> bool {
+        if !self.raft.has_unstored_snapshot() {
+            return self.raft.wants_snapshot();
+        }
+        let stored = self.disk.shortage.covered_bytes + self.raft.bytes_since_snapshot();
+        stored >= self.raft.settings().snapshot_every
     }
 
     /// Resumes snapshots if the pause that followed a full disk has expired.
     pub(super) fn end_snapshot_pause(&mut self, now: Time) {
         if self.snapshot_pause_end().is_some_and(|end| end <= now) {
+            self.renew_unstored_snapshot();
             self.resume_snapshots();
         }
     }

@@ -144,6 +144,7 @@ impl NodeState {
         let error = StorageError::new(format!("the state machine {why}"));
         self.measures.disk.snapshot_refused(&error);
         self.postpone_snapshots(error);
+        self.cancel_renewal();
         self.end_repair_snapshot(false);
     }
 

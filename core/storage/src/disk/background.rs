@@ -132,7 +132,7 @@ fn run_job(shared: &Shared, job: Job, unlinked: &mut Option<Shrinking>) -> io::R
     Ok(())
 }
 
-/// Prepares the file for the next segment, with at least this length.
+/// Prepares the file for the next segment, with this length if the disk has enough space.
 fn prepare_spare(shared: &Shared, length: u64) {
     let spare = match create_spare(shared, length) {
         Ok(prepared) => Spare::Ready(prepared),
@@ -149,6 +149,9 @@ fn prepare_spare(shared: &Shared, length: u64) {
 }
 
 fn create_spare(shared: &Shared, length: u64) -> io::Result<Prepared> {
+    // Up to three segments take space whatever the data is, so keep them small on a small disk.
+    let affordable = shared.folder.free_space().map_or(length, |free| free / 16);
+    let length = length.min(affordable.max(shared.sizes.shortest_spare));
     let mut file = shared.folder.create(segment::SPARE)?;
     let mut pacer = shared.pacer();
     pacer.growth = GROWTH;

@@ -209,6 +209,8 @@ fn fail_all(now: Time, batch: &Batch, error: &ClientError) -> Vec<Fate> {
 fn error_of(call: &UserCall, error: &ClientError) -> ClientError {
     match error {
         ClientError::TimedOut { heard, .. } => call.timed_out(*heard),
+        // The leader has found that no earlier attempt has run.
+        ClientError::Refused(Refused::NoRoom { .. }) => error.duplicate(),
         _ if call.may_have_run && !error.may_have_run() => call.timed_out(LastResponse::Nothing),
         _ => error.duplicate(),
     }

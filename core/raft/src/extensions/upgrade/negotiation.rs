@@ -179,7 +179,8 @@ impl Raft {
     }
 
     /// Whether this node leads, and has applied the entries of all its predecessors.
-    fn has_applied_earlier_terms(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_applied_earlier_terms(&self) -> bool {
         let leading = self.role.leading();
         leading.is_some_and(|leading| self.applied >= leading.noop_index)
     }

@@ -169,6 +169,18 @@ impl Sessions {
         }
     }
 
+    /// Whether a later entry with this call might run its command, given the table as of the index
+    /// `applied`. If not, it never will: the command has run, or its session has ended. `session`
+    /// is the ID that the client sees.
+    #[doc(hidden)]
+    pub fn would_run(&self, applied: u64, session: u64, sequence: u64) -> bool {
+        let index = session.wrapping_sub(self.offset);
+        match self.open.get(index) {
+            Some(session) => sequence >= session.seen && session.reply(sequence).is_none(),
+            None => index > applied,
+        }
+    }
+
     /// The number of open sessions.
     pub fn len(&self) -> usize {
         self.open.len()

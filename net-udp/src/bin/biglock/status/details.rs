@@ -62,7 +62,7 @@ pub fn disk(disk: &DiskStatus) -> String {
         lines.push("had damaged data, which a snapshot has replaced: check it".into());
     }
     if disk.lacks_room {
-        lines.push("has no space for a snapshot, so the log grows: free some or enlarge it".into());
+        lines.push("is nearly full: delete data, free some space or enlarge it".into());
     }
     for id in &disk.stalled_followers {
         lines.push(format!("{id} confirms no new entries: check its disk"));
@@ -166,7 +166,7 @@ mod tests {
         let mut status = DiskStatus::default();
         assert_eq!(disk(&status), "");
         status.lacks_room = true;
-        assert!(disk(&status).starts_with("has no space for a snapshot"));
+        assert!(disk(&status).starts_with("is nearly full"));
         status.lacks_room = false;
         (status.condition, status.delay) = (DiskCondition::Slow, Duration::from_millis(210));
         assert_eq!(disk(&status), "slow, a write took 210 ms: check it");

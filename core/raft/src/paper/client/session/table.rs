@@ -52,6 +52,10 @@ impl Table {
         self.sessions.len()
     }
 
+    pub(crate) fn get(&self, id: u64) -> Option<&Session> {
+        self.sessions.get(&id)
+    }
+
     pub(crate) fn open(&mut self, id: u64, session: Session) {
         self.order.0.add(id, &session);
         let replaced = self.sessions.insert(id, session);

@@ -1,0 +1,186 @@
+//! A leader refuses commands that add data while a majority lacks [room](super::free_space).
+//!
+//! | the majority's room | command | result |
+//! |---|---|---|
+//! | any | adds no data; opens or closes a session; comes from a timer | appended |
+//! | enough | adds data | appended |
+//! | too little | a retry that its session will answer without running it | appended, empty |
+//! | too little, until a snapshot or the next check | adds data | `Busy` |
+//! | too little | adds data, and an earlier attempt may be among the unapplied entries | `Busy` |
+//! | too little | adds data | `NoRoom` |
+//!
+//! A client takes `NoRoom` to mean that its command has not run. A duplicate of the request may
+//! arrive just after the room has returned, so the leader keeps refusing that command for a while.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use bytes::Bytes;
+
+use super::NodeState;
+use crate::Time;
+use crate::node::{Decided, ProposeError, Responder};
+use crate::raft::{Entry, MAX_SESSIONS, Payload, Room, RoomRefused, SessionRequest};
+
+/// See [`StateMachine::growth_check`](crate::StateMachine::growth_check).
+pub(crate) type GrowthCheck = fn(&[u8]) -> bool;
+
+/// A proposal, and whether its command adds data.
+pub(crate) type Classified = (Payload, Responder<Decided>, bool);
+
+/// What a leader needs in order to refuse commands.
+#[derive(Default)]
+pub(super) struct Growth {
+    check: Option<GrowthCheck>,
+    /// No command of this term after this index adds data. `None` while commands are not checked.
+    last_index: Option<u64>,
+    /// For each session, the highest sequence number that was refused.
+    refused: BTreeMap<u64, u64>,
+    /// Until when `refused` counts, and the error to repeat.
+    last_refusal: Option<(Time, ProposeError)>,
+}
+
+impl Growth {
+    pub(super) fn is_checked(&self) -> bool {
+        self.check.is_some()
+    }
+
+    fn recent_refusal(&self, now: Time) -> Option<&ProposeError> {
+        let (until, why) = self.last_refusal.as_ref()?;
+        (now < *until).then_some(why)
+    }
+
+    /// The error that this command of a session has recently been refused with.
+    fn earlier_refusal(&self, now: Time, (session, sequence): (u64, u64)) -> Option<&ProposeError> {
+        let is_refused = (self.refused.get(&session)).is_some_and(|last| sequence <= *last);
+        self.recent_refusal(now).filter(|_| is_refused)
+    }
+
+    fn remember(&mut self, now: Time, (session, sequence): (u64, u64)) {
+        if self.recent_refusal(now).is_none() {
+            self.refused.clear();
+        } else if self.refused.len() >= MAX_SESSIONS {
+            self.refused.pop_first();
+        }
+        self.refused.insert(session, sequence);
+    }
+}
+
+impl NodeState {
+    /// Lets the node watch its disk space, and refuse the commands for which `check` is true. Call
+    /// this before the threads start.
+    #[doc(hidden)]
+    pub fn limit_growth(&mut self, check: GrowthCheck) {
+        self.growth.check = Some(check);
+        self.raft.set_room(Room::UNLIMITED);
+    }
+
+    /// The check that the caller must run on its commands, without the lock, before it calls
+    /// `propose_within_room`. `None` if it can simply call `propose`, as is usual.
+    #[inline]
+    pub(crate) fn required_growth_check(&mut self, now: Time) -> Option<GrowthCheck> {
+        let may_refuse = self.raft.is_room_low() || self.growth.recent_refusal(now).is_some();
+        if may_refuse && self.raft.role().leading().is_some() {
+            return self.growth.check;
+        }
+        self.growth.last_index = None;
+        None
+    }
+
+    /// Like [`propose`](NodeState::propose), but also stops at a command for which there is no
+    /// room. Leaves the remaining proposals to the caller, which must drop them without the lock.
+    pub(crate) fn propose_within_room(
+        &mut self,
+        now: Time,
+        proposals: &mut std::vec::IntoIter<Classified>,
+    ) -> (usize, Result<(), ProposeError>) {
+        let last = self.raft.log().last().index;
+        self.growth.last_index.get_or_insert(last);
+        let (mut admitted, mut ahead, mut refusal) = (0, 0, Ok(()));
+        // `propose` has a more important error if the node cannot append at all.
+        let leads = self.stopped.is_none() && self.raft.role().leading().is_some();
+        for (payload, _, adds_data) in proposals.as_mut_slice() {
+            if *adds_data && leads && payload.command_len() <= self.raft.max_command() {
+                match self.admit_growth(now, ahead, payload) {
+                    Ok(true) => self.growth.last_index = Some(last + admitted as u64 + 1),
+                    Ok(false) => {}
+                    Err(why) => {
+                        refusal = Err(why);
+                        break;
+                    }
+                }
+            }
+            admitted += 1;
+            ahead += entry_size(payload);
+        }
+        let admitted = proposals.take(admitted).map(|it| (it.0, it.1));
+        let (count, result) = self.propose(now, admitted);
+        let last = self.raft.log().last().index;
+        self.growth.last_index = self.growth.last_index.map(|index| index.min(last));
+        self.measures.counts.proposals_refused += u64::from(result.is_ok() && refusal.is_err());
+        (count, result.and(refusal))
+    }
+
+    /// Decides on a command that adds data, and would follow `ahead` bytes of new entries.
+    /// Returns false if it has emptied the command, which is then harmless to append.
+    fn admit_growth(
+        &mut self,
+        now: Time,
+        ahead: u64,
+        payload: &mut Payload,
+    ) -> Result<bool, ProposeError> {
+        let room = self.raft.check_room(now, ahead, entry_size(payload));
+        let room = room.map_err(|why| match why {
+            RoomRefused::NotYet => ProposeError::Busy,
+            RoomRefused::Lacking(nodes) => ProposeError::NoRoom { nodes },
+        });
+        let Some((number, command)) = session_call(payload) else {
+            return room.map(|()| true);
+        };
+        let earlier = self.growth.earlier_refusal(now, number).cloned();
+        let Some(why) = earlier.clone().or(room.err()) else {
+            return Ok(true);
+        };
+        if !self.would_run(number).ok_or(ProposeError::Busy)? {
+            self.pending.drop_later(take(command));
+            return Ok(false);
+        }
+        if self.growth.last_index > Some(self.raft.applied()) {
+            return Err(ProposeError::Busy);
+        }
+        if earlier.is_none() && matches!(why, ProposeError::NoRoom { .. }) {
+            self.growth.remember(now, number);
+            let until = now + self.raft.settings().write_timeout();
+            self.growth.last_refusal = Some((until, why.clone()));
+        }
+        Err(why)
+    }
+
+    /// Whether the applied sessions would run this command. `None` while the apply thread has them,
+    /// or if they lack the entries of earlier leaders.
+    fn would_run(&self, (session, sequence): (u64, u64)) -> Option<bool> {
+        let sessions = self.apply.applier.as_ref()?.sessions();
+        let is_current = self.raft.has_applied_earlier_terms();
+        is_current.then(|| sessions.would_run(self.raft.applied(), session, sequence))
+    }
+}
+
+fn entry_size(payload: &Payload) -> u64 {
+    (Entry::OVERHEAD + payload.size()) as u64
+}
+
+/// The session, sequence number and command of a call in a session.
+fn session_call(payload: &mut Payload) -> Option<((u64, u64), &mut Bytes)> {
+    match payload {
+        Payload::Session(request) => match &mut **request {
+            SessionRequest::Call {
+                session,
+                sequence,
+                command,
+                ..
+            } => Some(((*session, *sequence), command)),
+            _ => None,
+        },
+        _ => None,
+    }
+}

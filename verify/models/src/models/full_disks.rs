@@ -1,0 +1,162 @@
+//! Models of a leader that refuses commands for lack of disk space. It checks a command between two
+//! critical sections, so everything that it decides on can change in between.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use biglock::kv::{Command, KvStore};
+use biglock::node::{NodeThreads, Responder};
+use biglock::raft::{Entry, Payload, Room};
+use biglock::{Message, Outside, ProposeError, SessionRequest};
+
+use crate::harness::{Model, Topic};
+use crate::places;
+use crate::world::{NodeSpec, World, message};
+
+const ROOM: Model = Model::about(Topic::Commits, &["figure-3-machine", "lock-4"]);
+
+pub const MODELS: &[Model] = &[
+    Model {
+        name: "room-shared",
+        property: "two callers and a follower's report never make a leader append more than that follower has room for, and commands are checked without the lock",
+        threads: 3,
+        goals: &["the first caller", "the second caller"],
+        body: shared,
+        ..ROOM
+    },
+    Model {
+        name: "room-duplicate",
+        property: "a command that is refused for lack of room never runs, although a duplicate races with the end or the start of the shortage",
+        threads: 3,
+        goals: &["refused", "run", "busy", "answered from its session"],
+        body: duplicate,
+        ..ROOM
+    },
+];
+
+/// The index of the entry that opens the session, and so its ID.
+const SESSION: u64 = 2;
+
+/// A caller's name, and the result of its proposal.
+type Attempt = (&'static str, Result<(), ProposeError>);
+
+/// The leader of two members, whose follower has reported little room.
+#[derive(Clone)]
+struct Leader {
+    world: World,
+    node: Arc<NodeThreads>,
+    store: KvStore,
+    /// The results of the proposals that have ended.
+    results: Arc<Mutex<Vec<Attempt>>>,
+}
+
+impl Leader {
+    fn new(world: &World, room: u64) -> Leader {
+        let store = KvStore::new();
+        let spec = NodeSpec::new(1, 2).instant().machine(store.clone());
+        let (node, outside) = (world.leader(spec, 1), &mut Outside::claim("start"));
+        node.monitor().enter(outside, "limit the growth", |state| {
+            state.limit_growth(|_| {
+                places::assert_unlocked("checks whether a command adds data");
+                true
+            });
+        });
+        let patience = Duration::from_secs(60);
+        let open = Payload::Session(SessionRequest::Open { patience }.into());
+        let (_, opened) = node.propose(outside, [(open, Responder::call(|_, _| ()))]);
+        opened.expect("it leads");
+        let leader = Leader {
+            world: world.clone(),
+            node,
+            store,
+            results: Arc::default(),
+        };
+        leader.commit(outside);
+        leader.node.receive(outside, leader.report(room));
+        leader
+    }
+
+    fn report(&self, left: u64) -> Message {
+        let ceiling = left;
+        let report = message(2, 1, 1, Room { left, ceiling }.into_body());
+        self.world.assume_sent(report)
+    }
+
+    /// Commits and applies all entries that the leader has written.
+    fn commit(&self, outside: &mut Outside) {
+        let last = self.world.disk(1).log.last().index;
+        let stored = self.world.acknowledged(2, 1, 1, last);
+        self.node.receive(outside, stored);
+    }
+
+    /// Appends 600 bytes to a key.
+    fn call(&self, outside: &mut Outside, caller: &'static str, sequence: u64) {
+        let request = SessionRequest::Call {
+            session: SESSION,
+            sequence,
+            seen: 1,
+            command: Command::append("a", vec![0; 600]).into(),
+        };
+        let proposal = (Payload::Session(request.into()), Responder::call(|_, _| ()));
+        let (_, result) = self.node.propose(outside, [proposal]);
+        self.results.lock().unwrap().push((caller, result));
+    }
+
+    fn spawn(&self, name: &'static str, body: impl FnOnce(&Leader, &mut Outside) + Send + 'static) {
+        let leader = self.clone();
+        self.world
+            .thread(name, move |outside| body(&leader, outside));
+    }
+
+    /// How often a command has run, once the whole log is applied.
+    fn runs(&self) -> usize {
+        self.commit(&mut Outside::claim("receiver"));
+        self.store.get("a").map_or(0, |value| value.len() / 600)
+    }
+}
+
+/// The follower has room for one of two commands, and repeats its report before it has either.
+fn shared(world: &World) {
+    let leader = Leader::new(world, 1024);
+    for (name, sequence) in [("the first caller", 1), ("the second caller", 2)] {
+        leader.spawn(name, move |it, outside| it.call(outside, name, sequence));
+    }
+    world.receive(&leader.node, "receiver", [leader.report(1024)]);
+    world.finally_with(move |world| {
+        assert_eq!(leader.runs(), 1, "the number of commands that have run");
+        for (caller, result) in leader.results.lock().unwrap().iter() {
+            match result {
+                Ok(()) => world.reached(caller),
+                Err(why) => assert!(matches!(why, ProposeError::Busy), "{why}"),
+            }
+        }
+    });
+}
+
+/// Two attempts at one command race with a report that starts or ends the shortage.
+fn duplicate(world: &World) {
+    let (before, after) = world.choose([(0, 1 << 20), (1 << 20, 0)]);
+    let leader = Leader::new(world, before);
+    leader.spawn("caller", |it, outside| {
+        it.call(outside, "caller", 1);
+        it.commit(outside);
+    });
+    leader.spawn("duplicate", |it, outside| it.call(outside, "duplicate", 1));
+    world.receive(&leader.node, "receiver", [leader.report(after)]);
+    world.finally_with(move |world| {
+        let (runs, results) = (leader.runs(), leader.results.lock().unwrap());
+        for (caller, result) in results.iter() {
+            match result {
+                Ok(()) => assert_eq!(runs, 1, "the command of {caller} must run once"),
+                Err(ProposeError::NoRoom { .. }) => assert_eq!(runs, 0, "a refused command runs"),
+                Err(ProposeError::Busy) => world.reached("busy"),
+                Err(why) => panic!("{why}"),
+            }
+        }
+        world.reached(if runs == 0 { "refused" } else { "run" });
+        let is_emptied = |entry: &Entry| entry.payload.command_len() == 0;
+        if world.disk(1).log.get(SESSION + 2).is_some_and(is_emptied) {
+            world.reached("answered from its session");
+        }
+    });
+}
