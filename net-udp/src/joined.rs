@@ -23,6 +23,10 @@ impl Joined {
         self.head.len() + self.body.len()
     }
 
+    pub(crate) fn parts(&self) -> [&[u8]; 2] {
+        [&self.head, &self.body]
+    }
+
     /// Returns a subrange, without copying.
     pub(crate) fn slice(&self, Range { start, end }: Range<usize>) -> Joined {
         let at = self.head.len();

@@ -1,6 +1,6 @@
-//! The public types. Commands and queries go through the client's queue (`handle`, `future`), and
-//! `kv` and `typed` encode them. Administrative requests borrow a lane instead (`admin`, `changes`,
-//! `locate`, `backup`), so that they hold up no call.
+//! The public types. Commands and queries go through the client's queue (`handle`, `future`,
+//! `watch`), and `kv` and `typed` encode them. Administrative requests borrow a lane instead
+//! (`admin`, `changes`, `locate`, `backup`), so that they hold up no call.
 
 mod admin;
 pub(super) mod backup;
@@ -10,3 +10,4 @@ pub(super) mod handle;
 pub(super) mod kv;
 mod locate;
 pub(super) mod typed;
+pub(super) mod watch;

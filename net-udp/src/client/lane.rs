@@ -7,6 +7,7 @@
 pub(super) mod batch;
 mod event_loop;
 mod host_names;
+pub(super) mod listener;
 pub(super) mod sessions;
 pub(crate) mod socket;
 pub(crate) mod system;
@@ -98,11 +99,16 @@ impl Lane {
             Some(lane) => lane,
             None => Lane::open(&shared.config, &shared.system)?,
         };
-        if !Arc::ptr_eq(&lane.knowledge, &loan.knowledge) {
-            lane.copy_from(loan.knowledge);
-        }
+        lane.learn(loan.knowledge);
         lane.state.timers = loan.timers;
         Ok(lane)
+    }
+
+    /// Adopts the shared knowledge, unless the lane already has it.
+    fn learn(&mut self, knowledge: Arc<Knowledge>) {
+        if !Arc::ptr_eq(&self.knowledge, &knowledge) {
+            self.copy_from(knowledge);
+        }
     }
 
     fn copy_from(&mut self, knowledge: Arc<Knowledge>) {

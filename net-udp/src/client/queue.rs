@@ -3,8 +3,9 @@
 //! The code in this directory runs **under the client's lock**. It does no I/O and wakes no caller.
 //! It collects such work in [`Effects`], which `Shared::enter` performs after releasing the lock.
 //!
-//! Calls wait in four *lines*: commands and reads, each small or large. A request carries calls of
-//! one line, and each line has its own lanes, so no small call queues behind a large value.
+//! Calls wait in six *lines*: commands, reads and the polls of watches, each small or large. A
+//! request carries calls of one line, and each line has its own lanes, so no small call queues
+//! behind a large value.
 
 mod admission;
 pub(super) mod batches;
@@ -14,6 +15,7 @@ pub(super) mod host_table;
 pub(super) mod lanes;
 mod pace;
 pub(super) mod session;
+pub(super) mod watches;
 pub(super) mod workers;
 
 use std::time::Duration;
@@ -27,16 +29,20 @@ use super::error::{ClientError, LastResponse};
 use super::lane::Lane;
 use admission::Admission;
 use batches::Batch;
-use calls::{Calls, Kind, UserCall};
+use calls::{CallResult, Calls, Kind, UserCall};
 use closing::Closer;
 use host_table::HostTable;
 use lanes::{Lanes, Loan};
 use pace::Pace;
 use session::Session;
+use watches::Watches;
 use workers::{Summons, Workers};
 
 /// The maximum number of requests that one line has in flight.
 const MAX_LANES_PER_LINE: usize = 32;
+
+/// The lanes of all lines, and that of the listener for watches.
+const MAX_LANES: usize = LineId::ALL.len() * MAX_LANES_PER_LINE + 1;
 
 /// The memory limit of the queue, in bytes. Each call counts as its size plus `CALL_OVERHEAD`.
 const MAX_QUEUED_BYTES: usize = 256 << 20;
@@ -53,14 +59,15 @@ pub struct ClientLockState {
     /// The configured timeouts of a call and of the session.
     timeout: Duration,
     patience: Duration,
-    lines: [Line; 4],
-    paces: [Pace; 2],
+    lines: [Line; LineId::ALL.len()],
+    paces: [Pace; 3],
     next_id: u64,
     /// When a batch last got a reply, and what the latest batch since then heard before it timed
     /// out.
     last_answer: Option<Time>,
     last_heard: LastResponse,
     session: Session,
+    pub(super) watches: Watches,
     pub(super) lanes: Lanes,
     pub(super) host_table: HostTable,
     pub(super) workers: Workers,
@@ -108,16 +115,24 @@ struct Line {
 #[derive(Default)]
 pub(super) struct Effects {
     pub(super) summons: Option<Summons>,
-    pub(super) failed: Vec<(UserCall, ClientError)>,
+    pub(super) ended: Vec<(UserCall, CallResult)>,
     pub(super) discarded: Vec<Box<dyn Send>>,
 }
 
+impl Effects {
+    fn fail(&mut self, call: UserCall, why: ClientError) {
+        self.ended.push((call, Err(why)));
+    }
+}
+
 impl LineId {
-    const ALL: [LineId; 4] = [
+    const ALL: [LineId; 6] = [
         LineId::new(Kind::Command, false),
         LineId::new(Kind::Command, true),
         LineId::new(Kind::Read, false),
         LineId::new(Kind::Read, true),
+        LineId::new(Kind::Watch, false),
+        LineId::new(Kind::Watch, true),
     ];
 
     const fn new(kind: Kind, is_large: bool) -> LineId {
@@ -157,6 +172,7 @@ impl ClientLockState {
             last_answer: None,
             last_heard: LastResponse::Nothing,
             session: Session::new(Rng::with_seed(lane.id()).u64(1..MAX_FIRST_SEQUENCE)),
+            watches: Watches::new(lane.id()),
             lanes: Lanes::new(lane),
             host_table: HostTable::new(config.host_names(None)),
             workers: Workers::default(),
@@ -194,24 +210,32 @@ impl ClientLockState {
 
     /// Queues the call of a blocked thread. If no other call is ahead and it may leave now, returns
     /// it as a batch for that thread to send. The thread never sends other calls, because it must
-    /// be free to return at its own deadline.
+    /// be free to return at its own deadline. Nor does it send a watch's poll, because only the
+    /// client's threads find out when a node has been upgraded to one that sends notices.
     ///
     /// The queue's memory limit does not apply, because each thread has only one such call.
     pub(super) fn start_blocking(&mut self, call: UserCall) -> Option<(Batch, Loan)> {
         let id = LineId::of(&call);
-        let is_first = self.line(id).calls.is_empty();
+        let is_first = self.line(id).calls.is_empty() && id.kind != Kind::Watch;
         self.start(call, None);
         is_first.then(|| self.take_from(id))?
     }
 
     fn start(&mut self, mut call: UserCall, refusal: Option<ClientError>) -> Option<u64> {
         self.next_id += 1;
-        (call.id, call.begun, call.deadline) = (self.next_id, self.now, self.now + call.timeout);
+        call.id = self.next_id;
         let is_closed = self.phase != Phase::Open;
         if let Some(why) = is_closed.then_some(ClientError::Closed).or(refusal) {
-            self.effects.failed.push((call, why));
+            self.effects.fail(call, why);
             return None;
         }
+        self.enqueue(call);
+        Some(self.next_id)
+    }
+
+    /// Queues a call, and starts its timeout.
+    fn enqueue(&mut self, mut call: UserCall) {
+        (call.begun, call.deadline) = (self.now, self.now + call.timeout);
         let line = self.line_mut(LineId::of(&call));
         // An empty queue means that any overload is over.
         if line.calls.is_empty() {
@@ -219,7 +243,6 @@ impl ClientLockState {
         }
         line.newest = call.begun;
         line.calls.insert(call);
-        Some(self.next_id)
     }
 
     /// Handles a dropped future. If its call is queued and has not been sent, the call is either
@@ -237,8 +260,9 @@ impl ClientLockState {
         }
     }
 
-    /// Fails the queued calls whose deadline has passed.
+    /// Fails the queued calls whose deadline has passed, and ends the rests that are over.
     pub(super) fn expire(&mut self) {
+        self.end_due_rests();
         for index in 0..self.lines.len() {
             while let Some(call) = self.lines[index].calls.pop_expired(self.now) {
                 self.fail_queued(call);
@@ -260,7 +284,7 @@ impl ClientLockState {
             self.session.forget_replies();
         }
         let error = call.timed_out(heard);
-        self.effects.failed.push((call, error));
+        self.effects.fail(call, error);
     }
 
     /// Records that a thread could not be started. Any other thread becomes the watcher when it has
@@ -268,15 +292,16 @@ impl ClientLockState {
     /// the callers of `close` in that case.
     pub(super) fn on_spawn_failure(&mut self, why: &ClientError) -> Vec<Closer> {
         self.workers.count -= 1;
-        self.workers.has_watcher = false;
+        (self.workers.has_watcher, self.workers.is_short_of_threads) = (false, true);
         if self.workers.count > 0 {
             return Vec::new();
         }
         // Only threads send batches, so none of these calls has been sent.
         for line in &mut self.lines {
             let calls = std::iter::from_fn(|| line.calls.pop_first());
-            (self.effects.failed).extend(calls.map(|call| (call, why.duplicate())));
+            calls.for_each(|call| self.effects.fail(call, why.duplicate()));
         }
+        self.fail_resting(why);
         std::mem::take(&mut self.closers)
     }
 
@@ -294,7 +319,7 @@ impl ClientLockState {
             return Time::ZERO;
         }
         let deadlines = self.lines.iter().map(|line| line.calls.next_deadline());
-        deadlines.fold(self.next_batch(), Time::min)
+        deadlines.fold(self.next_batch().min(self.next_watch_work()), Time::min)
     }
 
     /// Ends a critical section. If `may_summon` is set, ensures that waiting calls have a watcher.
@@ -307,13 +332,16 @@ impl ClientLockState {
                 .map(|it| std::mem::take(&mut it.calls));
             let waiting = (self.closers.split_off(0), self.workers.parked.split_off(0));
             let lanes = Vec::from_iter(self.lanes.take_all());
-            (self.effects.discarded).push(Box::new((calls, waiting, lanes)));
-        } else if may_summon
-            && (self.lines.iter().any(|line| !line.calls.is_empty()) || self.may_close_session())
-        {
+            let resting = self.watches.take_resting();
+            (self.effects.discarded).push(Box::new((calls, resting, waiting, lanes)));
+        } else if may_summon && (self.has_waiting_calls() || self.may_close_session()) {
             self.effects.summons = self.workers.summon();
         }
         std::mem::take(&mut self.effects)
+    }
+
+    fn has_waiting_calls(&self) -> bool {
+        self.lines.iter().any(|line| !line.calls.is_empty()) || self.watches.has_resting()
     }
 }
 

@@ -66,8 +66,8 @@ impl Shared {
             Some(Summons::Spawn) => self.spawn_thread(outside),
             None => {}
         }
-        for (mut call, why) in effects.failed {
-            call.finish(outside, Err(why));
+        for (mut call, result) in effects.ended {
+            call.finish(outside, result);
         }
         drop(effects.discarded);
     }

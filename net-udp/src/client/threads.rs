@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use biglock::lock::{WaitState, catch_panic, opaque_debug};
 use biglock::{Outside, Time};
 
-use super::lane::{batch, sessions};
+use super::lane::{batch, listener, sessions};
 use super::queue::batches::Batch;
 use super::queue::closing::Closing;
 use super::queue::lanes::Loan;
@@ -16,6 +16,7 @@ use super::shared::Shared;
 /// Work that needs a lane.
 pub(super) enum Work {
     Send(Batch, Loan),
+    Listen(Loan),
     Close(Closing),
 }
 
@@ -25,7 +26,13 @@ impl Work {
         state.expire();
         let send = state.take_batch();
         let send = send.map(|(batch, loan)| Work::Send(batch, loan));
-        send.or_else(|| state.take_closing().map(Work::Close))
+        send.or_else(|| state.take_listening().map(Work::Listen))
+            .or_else(|| state.take_closing().map(Work::Close))
+    }
+
+    /// Whether `close` must wait for this work. The listener holds no call's result.
+    fn holds_results(&self) -> bool {
+        !matches!(self, Work::Listen(_))
     }
 
     /// If this panics, other calls could wait for ever for the batch to end. The client then closes
@@ -33,6 +40,7 @@ impl Work {
     pub(super) fn run(self, shared: &Shared, outside: &mut Outside) {
         let run = || match self {
             Work::Send(calls, loan) => batch::send(shared, outside, calls, loan),
+            Work::Listen(loan) => listener::listen(shared, outside, loan),
             Work::Close(closing) => close(shared, outside, closing),
         };
         if let Err(panic) = catch_unwind(AssertUnwindSafe(run)) {
@@ -46,8 +54,12 @@ impl Work {
 pub(super) fn run(shared: &Shared) {
     let outside = &mut Outside::claim("client");
     while let Some(work) = watch(shared, outside) {
+        let was_busy = work.holds_results();
         work.run(shared, outside);
-        let parked = shared.enter(outside, "become idle", |state| state.workers.on_idle());
+        let parked = shared.enter(outside, "become idle", |state| {
+            state.workers.busy -= usize::from(was_busy);
+            state.workers.on_idle()
+        });
         if parked.is_some_and(|woken| woken.wait(outside).is_none()) {
             return;
         }
@@ -67,9 +79,9 @@ fn watch(shared: &Shared, outside: &mut Outside) -> Option<Work> {
             }
             state.now = state.now();
             let work = Work::take(state);
-            if work.is_some() {
+            if let Some(work) = &work {
                 state.workers.has_watcher = false;
-                state.workers.busy += 1;
+                state.workers.busy += usize::from(work.holds_results());
             }
             Some(work)
         })?;

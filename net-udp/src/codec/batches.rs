@@ -55,6 +55,8 @@ pub enum CallOutcome {
     },
     /// The node's reader panicked, with this message.
     ReaderPanicked(String),
+    /// The answer to a watch's poll is the one that the client already has.
+    Unchanged,
 }
 
 /// Decodes the first [`MAX_BATCH_CALLS`] calls of a batch, and drops the others. A forged count

@@ -7,16 +7,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use biglock::SessionReply;
 use biglock::lock::sync::Mutex;
-use biglock::{Outside, SessionReply};
 use bytes::Bytes;
 
 use super::outcomes;
 use super::reply::OpenRequest;
 use super::{Reader, Recipient};
 use crate::codec::{
-    BYTES_PER_CALL, CallOutcome, MAX_BATCH_BYTES, MAX_BATCHED_CALL, Outcome, Refused,
+    AnswerDigest, BYTES_PER_CALL, CallOutcome, MAX_BATCH_BYTES, MAX_BATCHED_CALL, Outcome, Refused,
 };
+use crate::link::Link;
 
 /// Queries run on the apply thread, and so delay commands. After this time, the node starts no
 /// further query of a batch.
@@ -60,16 +61,19 @@ impl Gathering {
     }
 }
 
-/// Answers the first queries of a batch, at least one. The caller has passed the read barrier.
-pub(super) fn answer_queries(
-    outside: &Outside,
-    open: &OpenRequest,
+/// Runs the first queries of a batch, at least one. The caller has passed the read barrier. A
+/// watch's query comes with the digest of the answer that the client already has.
+pub(super) fn run_queries<'a>(
+    link: &Link,
     read: &Reader,
-    queries: &[Bytes],
-) {
-    let (until, mut reply) = (open.link.now() + MAX_QUERY_TIME, BatchReply::default());
-    for query in queries {
+    queries: impl Iterator<Item = (&'a Bytes, Option<AnswerDigest>)>,
+) -> BatchReply {
+    let (until, mut reply) = (link.now() + MAX_QUERY_TIME, BatchReply::default());
+    for (query, known) in queries {
         let outcome = match outcomes::read(|| read(query)) {
+            Ok(answer) if known.is_some_and(|it| it == AnswerDigest::of_joined(&answer)) => {
+                CallOutcome::Unchanged
+            }
             Ok(answer) if answer.len() > MAX_BATCHED_CALL => send_alone(answer.len()),
             Ok(mut answer) => CallOutcome::Done(answer.contiguous().clone()),
             Err(message) => CallOutcome::ReaderPanicked(message),
@@ -78,11 +82,11 @@ pub(super) fn answer_queries(
             break;
         }
         reply.push(outcome);
-        if open.link.now() >= until {
+        if link.now() >= until {
             break;
         }
     }
-    open.reply(outside, reply.finish());
+    reply
 }
 
 /// The reply to a batch without calls.
@@ -113,7 +117,7 @@ fn send_alone(size: usize) -> CallOutcome {
 }
 
 #[derive(Default)]
-struct BatchReply {
+pub(super) struct BatchReply {
     outcomes: Vec<CallOutcome>,
     bytes: usize,
 }
@@ -129,7 +133,11 @@ impl BatchReply {
         self.outcomes.push(outcome);
     }
 
-    fn finish(self) -> Outcome {
+    pub(super) fn outcomes(&self) -> &[CallOutcome] {
+        &self.outcomes
+    }
+
+    pub(super) fn finish(self) -> Outcome {
         let mut encoded = Vec::with_capacity(self.bytes + BYTES_PER_CALL);
         biglock::codec::append(&mut encoded, &self.outcomes);
         Outcome::Value(encoded.into())

@@ -76,10 +76,31 @@ impl NodeThreads {
         timeout: Option<Duration>,
     ) -> OneshotReceiver<Seen> {
         let (caller, receiver) = Responder::promise();
+        self.notify_when(outside, condition, timeout, caller);
+        receiver
+    }
+
+    /// Notifies `caller` when `condition` holds, or `timeout` has passed. A callback that gets `Ok`
+    /// runs between two jobs of the state machine, so it may read the state.
+    #[doc(hidden)]
+    pub fn notify_when(
+        &self,
+        outside: &mut Outside,
+        condition: WaitCondition,
+        timeout: Option<Duration>,
+        caller: Responder<Seen>,
+    ) {
         self.run_section(outside, "watch for a change", |state, now| {
             state.watch_for(now, condition, timeout, caller);
         });
-        receiver
+    }
+
+    /// The index of the last applied entry.
+    #[doc(hidden)]
+    pub fn applied_index(&self, outside: &mut Outside) -> u64 {
+        (self.monitor).enter(outside, "read the applied index", |state| {
+            state.raft.applied()
+        })
     }
 
     /// Blocks until `condition` holds, or until its default timeout expires if it has one.

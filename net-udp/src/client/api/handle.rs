@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::Outside;
-use biglock::lock::{Monitor, promise};
+use biglock::lock::{Monitor, OneshotReceiver, promise};
 use bytes::Bytes;
 
 use super::future::{CallFuture, ClientFuture, Mode, PANICKED};
+use super::watch::Watch;
 use crate::client::config::ClientConfig;
 use crate::client::error::ClientError;
 use crate::client::lane::system::ClientSystem;
 use crate::client::queue::ClientLockState;
-use crate::client::queue::calls::{Kind, UserCall};
+use crate::client::queue::calls::{CallResult, Kind, UserCall};
 use crate::client::queue::closing::Closer;
 use crate::client::shared::Shared;
 use crate::client::threads::{ManualThreads, Work};
@@ -190,9 +191,17 @@ impl Client {
         Mode::future(|mode| self.start(mode, Kind::Read, question.into()))
     }
 
+    /// Creates a [`Watch`], which waits until the result of a [`read`](Client::read) changes. Sends
+    /// nothing yet.
+    pub fn watch(&self, question: impl Into<Bytes>) -> Watch<Bytes> {
+        let question = question.into();
+        Watch::new(self, move || Ok(question.clone()), Ok)
+    }
+
     /// Waits for the commands and reads of all clones, except for cancelled ones, and then closes
-    /// the session. Later calls of any clone fail with [`ClientError::Closed`]. So does an
-    /// unfinished operation that needs further calls, such as the `get` of a value above 16 MiB.
+    /// the session. Later calls of any clone fail with [`ClientError::Closed`]. So does a waiting
+    /// watch, and an unfinished operation that needs further calls, such as the `get` of a value
+    /// above 16 MiB.
     ///
     /// # Errors
     /// If the cluster does not answer for a whole timeout. The calls that are still queued then
@@ -212,8 +221,19 @@ impl Client {
 
     /// Starts a command or a read. In blocking mode, also waits for its result.
     pub(super) fn start(&self, mode: Mode, kind: Kind, payload: Bytes) -> CallFuture {
+        self.start_call(mode, UserCall::new(kind, payload, self.timeout))
+    }
+
+    pub(super) fn start_call(
+        &self,
+        mode: Mode,
+        (call, result): (UserCall, OneshotReceiver<CallResult>),
+    ) -> CallFuture {
         let (shared, outside) = (self.shared(), &mut Outside::caller());
-        let (size, limit) = (payload.len() as u64, shared.config.command_limit() as u64);
+        let (size, limit) = (
+            call.payload.len() as u64,
+            shared.config.command_limit() as u64,
+        );
         if size > limit {
             let may_have_run = false;
             return CallFuture::ready(Err(ClientError::TooLarge {
@@ -222,7 +242,6 @@ impl Client {
                 may_have_run,
             }));
         }
-        let (call, result) = UserCall::new(kind, payload, self.timeout);
         if mode == Mode::Async {
             let id = shared.enter(outside, "queue a call", |state| state.start_async(call));
             return CallFuture::pending(shared.clone(), id, result);

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::future::{ClientFuture, Mode};
 use super::handle::Client;
+use super::watch::Watch;
 use crate::client::config::ClientConfig;
 use crate::client::error::ClientError;
 use crate::client::queue::calls::Kind;
@@ -64,6 +65,13 @@ impl KvClient {
     /// Starts [`get`](KvClient::get), and returns its result as a future.
     pub fn get_async(&self, key: impl Into<String>) -> ClientFuture<Option<Bytes>> {
         Mode::future(|mode| self.value(mode, key.into()))
+    }
+
+    /// Creates a [`Watch`] of a key. Its answer is the value, or `None` while the key does not
+    /// exist. Unlike `get`, it cannot read a value that has grown beyond 16 MiB through appends.
+    pub fn watch(&self, key: impl Into<String>) -> Watch<Option<Bytes>> {
+        let key = Bytes::from(key.into());
+        Watch::new(&self.client, move || Ok(key.clone()), decode_value)
     }
 
     /// Returns a page of the keys that begin with `prefix`, as [`KvStore::keys`] does. Each page is
@@ -192,18 +200,9 @@ impl KvClient {
         let read = self.client.start(mode, Kind::Read, key.clone().into());
         let client = self.clone();
         async move {
-            let answer = match read.await {
-                Err(why) if is_too_long(&why) => {
-                    return Box::pin(client.long_value(mode, &key)).await;
-                }
-                answer => answer?,
-            };
-            if let Some(value) = kv_questions::value_in(&answer) {
-                return Ok(Some(value));
-            }
-            match decode(&answer)? {
-                Reply::Value(value) => Ok(value),
-                other => Err(nonsense(&other)),
+            match read.await {
+                Err(why) if is_too_long(&why) => Box::pin(client.long_value(mode, &key)).await,
+                answer => decode_value(answer?),
             }
         }
     }
@@ -353,6 +352,17 @@ fn length(command: &Command) -> usize {
 /// Whether `error` reports a reply that exceeds the protocol's maximum message size.
 fn is_too_long(error: &ClientError) -> bool {
     matches!(error, ClientError::AnswerTooLarge { size } if *size > MAX_LONG as u64)
+}
+
+/// Decodes the answer to a `get`.
+fn decode_value(answer: Bytes) -> Result<Option<Bytes>, ClientError> {
+    if let Some(value) = kv_questions::value_in(&answer) {
+        return Ok(Some(value));
+    }
+    match decode(&answer)? {
+        Reply::Value(value) => Ok(value),
+        other => Err(nonsense(&other)),
+    }
 }
 
 fn decode(reply: &[u8]) -> Result<Reply, ClientError> {

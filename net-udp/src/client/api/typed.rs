@@ -10,6 +10,7 @@ use thiserror::Error;
 
 use super::future::{ClientFuture, Mode};
 use super::handle::Client;
+use super::watch::Watch;
 use crate::client::config::ClientConfig;
 use crate::client::error::ClientError;
 use crate::client::queue::calls::Kind;
@@ -196,6 +197,14 @@ impl<S: Queryable> TypedClient<S> {
     {
         let query = typed::encode_query::<S>(&query);
         Mode::future(|mode| self.run(mode, Kind::Read, query, typed::decode_answer::<S>))
+    }
+
+    /// Creates a [`Watch`], which waits until the answer to a [`query`](TypedClient::query)
+    /// changes.
+    pub fn watch(&self, query: S::Query) -> Watch<S::Answer, TypedClientError> {
+        let query = typed::encode_query::<S>(&query);
+        let decode = |answer: Bytes| Ok(typed::decode_answer::<S>(&answer)?);
+        Watch::new(&self.client, move || Ok(query.clone()?), decode)
     }
 }
 

@@ -31,7 +31,7 @@ impl Outbox {
         self.queue.push((to, transmit));
     }
 
-    /// Queues a request that has no payload: a leader query, or a request for the member list.
+    /// Queues a request that has no payload, such as a leader query.
     pub(crate) fn push_request(&mut self, to: SocketAddr, request: &ClientRequest<AnyAsk>) {
         if let Some(datagram) = encode_request(&mut [0; 64], self.cluster, request) {
             self.push(to, Transmit::Datagram(datagram));

@@ -19,7 +19,8 @@ use crate::client::config::ClientConfig;
 use crate::client::error::{ClientError, LastResponse};
 use crate::codec::cluster_tag::{self, ClusterTag};
 use crate::codec::{
-    self, AnyAsk, BYTES_PER_CALL, ClientRequest, MAX_CONTENT, NO_NODE, SAFE_DATAGRAM, leader_query,
+    self, AnswerDigest, AnyAsk, BYTES_PER_CALL, ClientReply, ClientRequest, MAX_CONTENT, NO_NODE,
+    SAFE_DATAGRAM, leader_query,
 };
 use crate::fragment::Reassembler;
 
@@ -108,7 +109,7 @@ impl Request {
     pub(crate) fn writes(&self) -> bool {
         !matches!(
             self.ask,
-            AnyAsk::Read(_) | AnyAsk::Reads(_) | AnyAsk::Members
+            AnyAsk::Read(_) | AnyAsk::Reads(_) | AnyAsk::Watches { .. } | AnyAsk::Members
         )
     }
 
@@ -134,6 +135,10 @@ pub(crate) fn payload_size(ask: &AnyAsk) -> usize {
             sizes.sum()
         }
         AnyAsk::Reads(queries) => queries.iter().map(|it| it.len() + BYTES_PER_CALL).sum(),
+        AnyAsk::Watches { polls, .. } => {
+            let overhead = BYTES_PER_CALL + size_of::<AnswerDigest>();
+            polls.iter().map(|it| it.query.len() + overhead).sum()
+        }
         _ => 0,
     }
 }
@@ -260,6 +265,21 @@ impl ClientState {
         self.outbox.push_request(to, &query);
     }
 
+    /// Asks the node at `to` to send the notices for `listener` to this lane.
+    pub(crate) fn ask_for_notices(&mut self, listener: u64, to: SocketAddr) {
+        self.send_in_background(AnyAsk::Listen { listener }, to);
+    }
+
+    fn send_in_background(&mut self, ask: AnyAsk, to: SocketAddr) {
+        let (client, xid) = (self.id, self.binding.tag().write(BACKGROUND_XID));
+        (self.outbox).push_request(to, &ClientRequest { client, xid, ask });
+    }
+
+    /// Whether `reply` answers a background request of this lane.
+    pub(crate) fn is_background(&self, reply: &ClientReply) -> bool {
+        reply.client == self.id && reply.xid as u32 == BACKGROUND_XID as u32
+    }
+
     /// Whether the client has ever requested the member list, which it first does after its first
     /// answered call.
     pub(crate) fn has_asked_for_members(&self) -> bool {
@@ -278,9 +298,7 @@ impl ClientState {
         if request.ask != AnyAsk::Members
             && let Some(to) = self.servers.address(node)
         {
-            let (client, ask) = (self.id, AnyAsk::Members);
-            let xid = self.binding.tag().write(BACKGROUND_XID);
-            (self.outbox).push_request(to, &ClientRequest { client, xid, ask });
+            self.send_in_background(AnyAsk::Members, to);
         }
     }
 

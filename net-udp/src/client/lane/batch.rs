@@ -12,7 +12,9 @@ use crate::client::queue::batches::{Batch, Report};
 use crate::client::queue::calls::{CallResult, Kind, UserCall};
 use crate::client::queue::lanes::Loan;
 use crate::client::shared::Shared;
-use crate::codec::{AnyAsk, CallOutcome, MAX_CONTENT, NumberedCommand, Outcome, Refused};
+use crate::codec::{
+    AnyAsk, CallOutcome, MAX_CONTENT, NumberedCommand, Outcome, Refused, WatchPoll,
+};
 
 /// What becomes of a call when its request ends.
 enum Fate {
@@ -21,6 +23,8 @@ enum Fate {
     Resend,
     /// Its result has this size, so it returns to the queue as a large call.
     ResendAlone(u64),
+    /// It is a watch's call, and its answer is unchanged. The result in the reply has this size.
+    Unchanged(u64),
 }
 
 pub(crate) fn send(shared: &Shared, outside: &mut Outside, mut batch: Batch, loan: Loan) {
@@ -67,6 +71,10 @@ pub(crate) fn send(shared: &Shared, outside: &mut Outside, mut batch: Batch, loa
                 report.sizes.push(size);
                 report.resend.push(call);
             }
+            Fate::Unchanged(size) => {
+                report.sizes.push(size);
+                report.unchanged.push(call);
+            }
         }
     }
     batch.calls = ended;
@@ -96,8 +104,9 @@ fn exchange(
             state.on_session_opened(batch, session);
         });
     }
-    let is_batch = batch.calls.len() > 1;
-    let result = lane.request((shared, outside), request_of(batch), batch);
+    let request = request_of(batch, lane.knowledge.takes_batches());
+    let is_batch = request.0.batch_len().is_some();
+    let result = lane.request((shared, outside), request, batch);
     let attempts = lane.attempts();
     let fates = result.and_then(|outcome| {
         let outcomes = match outcome {
@@ -121,12 +130,19 @@ fn mark_as_sent(batch: &mut Batch, was_sent: bool) {
     }
 }
 
-/// A single call needs no batch, so nodes of any release understand it.
-fn request_of(batch: &Batch) -> (AnyAsk, Target) {
+/// A single call needs no batch, so nodes of any release understand it. A watch's poll is a plain
+/// read only if it is large, or if the node takes no batches.
+fn request_of(batch: &Batch, takes_batches: Option<bool>) -> (AnyAsk, Target) {
     let (calls, seen) = (&batch.calls, batch.seen);
     let Some(number) = calls[0].number else {
         let ask = match &calls[..] {
-            [call] => AnyAsk::Read(call.payload.clone()),
+            [call] if call.kind == Kind::Read || call.is_large || takes_batches == Some(false) => {
+                AnyAsk::Read(call.payload.clone())
+            }
+            _ if batch.kind() == Kind::Watch => AnyAsk::Watches {
+                listener: batch.listener,
+                polls: calls.iter().map(poll_of).collect(),
+            },
             _ => AnyAsk::Reads(calls.iter().map(|call| call.payload.clone()).collect()),
         };
         return (ask, Target::Any);
@@ -151,17 +167,22 @@ fn request_of(batch: &Batch) -> (AnyAsk, Target) {
     (ask, Target::Leader)
 }
 
+fn poll_of(call: &UserCall) -> WatchPoll {
+    let (query, known) = (call.payload.clone(), call.watching().known.digest);
+    WatchPoll { query, known }
+}
+
 /// Converts the reply to a single call into the form that it would have in a batch.
 fn single_outcome(kind: Kind, outcome: Outcome) -> Result<CallOutcome, ClientError> {
     Ok(match (kind, outcome) {
         (Kind::Command, Outcome::Session(SessionReply::Done(reply)))
-        | (Kind::Read, Outcome::Value(reply)) => CallOutcome::Done(reply),
+        | (Kind::Read | Kind::Watch, Outcome::Value(reply)) => CallOutcome::Done(reply),
         // `Forgotten` means that a client with higher sequence numbers shares the session.
         (Kind::Command, Outcome::Session(SessionReply::Expired | SessionReply::Forgotten)) => {
             CallOutcome::SessionExpired
         }
         (_, Outcome::TooLarge { size, limit }) => CallOutcome::TooLarge { size, limit },
-        (Kind::Read, Outcome::Refused(Refused::Address { why })) => {
+        (Kind::Read | Kind::Watch, Outcome::Refused(Refused::Address { why })) => {
             CallOutcome::ReaderPanicked(why)
         }
         (_, other) => return Err(ClientError::of(other)),
@@ -170,7 +191,13 @@ fn single_outcome(kind: Kind, outcome: Outcome) -> Result<CallOutcome, ClientErr
 
 /// `attempts` is the number of times that the request with this outcome was sent.
 fn fate_of(call: &UserCall, outcome: CallOutcome, attempts: u32) -> Fate {
+    let is_watch = call.kind == Kind::Watch;
     Fate::Ends(match outcome {
+        CallOutcome::Unchanged if is_watch => return Fate::Unchanged(0),
+        CallOutcome::Unchanged => Err(ClientError::Nonsense(format!("{outcome:?}"))),
+        CallOutcome::Done(answer) if is_watch && answer == call.watching().known.answer => {
+            return Fate::Unchanged(answer.len() as u64);
+        }
         CallOutcome::Done(reply) => Ok(reply),
         CallOutcome::SendAlone { size } => return Fate::ResendAlone(size),
         // Do not retry in a new session: a duplicate may have run before this session expired.

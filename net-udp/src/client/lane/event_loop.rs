@@ -104,6 +104,15 @@ impl Io {
         Some(burst)
     }
 
+    /// Waits for one datagram outside a call, and returns its payload.
+    pub(super) fn receive_one(&mut self, wait: Duration) -> Option<&[u8]> {
+        let socket = &mut self.socket;
+        // No call would use these reports, and unread ones take up the receive buffer.
+        while socket.next_closed_port().is_some() {}
+        let (datagram, from) = self.unread.next_or(|buffer| socket.receive(buffer, wait))?;
+        socket.open(datagram, from, &mut self.payload).ok()?
+    }
+
     pub(super) fn now(&self) -> Time {
         self.socket.clock.now()
     }

@@ -8,6 +8,7 @@ use super::admission::Waited;
 use super::calls::{Kind, UserCall};
 use super::lanes::Loan;
 use super::session::{Need, OpenSession};
+use super::watches::PollStart;
 use super::{ClientLockState, LineId, MAX_LANES_PER_LINE};
 use crate::client::error::LastResponse;
 use crate::client::lane::Lane;
@@ -23,6 +24,10 @@ pub(crate) struct Batch {
     pub(crate) seen: u64,
     /// Whether to also test if the node takes batches.
     pub(crate) tests_node: bool,
+    /// The client's listener, for the polls of watches.
+    pub(crate) listener: u64,
+    /// How many notices had arrived when the batch left.
+    notices: u64,
     /// The line that counts this batch as in flight.
     line: LineId,
     count: usize,
@@ -54,6 +59,8 @@ pub(crate) struct Report {
     /// The positions of the calls that have failed, and the calls to send again.
     pub(crate) failed: Vec<usize>,
     pub(crate) resend: Vec<UserCall>,
+    /// The calls of watches whose answer has not changed.
+    pub(crate) unchanged: Vec<UserCall>,
 }
 
 /// The next request of a line.
@@ -133,7 +140,7 @@ impl ClientLockState {
     }
 
     fn need_of(&self, call: &UserCall) -> Need {
-        if call.kind == Kind::Read || call.number.is_some() {
+        if call.kind != Kind::Command || call.number.is_some() {
             return Need::Nothing;
         }
         // A session is only certain to outlast the configured timeout, not a longer one.
@@ -191,6 +198,7 @@ impl ClientLockState {
     }
 
     fn begin_batch(&mut self, calls: Vec<UserCall>, plan: &Plan) -> Batch {
+        let (listener, notices) = (self.watches.listener, self.watches.notices);
         let (now, line) = (self.now, self.line_mut(plan.line));
         line.requests += 1;
         line.in_flight += calls.len();
@@ -198,6 +206,8 @@ impl ClientLockState {
             new_session: None,
             seen: 0,
             tests_node: false,
+            listener,
+            notices,
             line: plan.line,
             count: calls.len(),
             in_flight: line.in_flight,
@@ -268,6 +278,10 @@ impl ClientLockState {
             }
             self.line_mut(LineId::of(&call)).calls.insert(call);
         }
+        let (at, notices) = (batch.taken, batch.notices);
+        for call in report.unchanged {
+            self.rest(call, PollStart { at, notices });
+        }
         self.session.forget_replies();
     }
 
@@ -288,7 +302,8 @@ impl ClientLockState {
             }
         }
 
-        let longest = batch.calls.iter().map(|call| call.timeout).max();
+        let calls = batch.calls.iter().chain(&report.unchanged);
+        let longest = calls.map(|call| call.timeout).max();
         // The latency of a request says nothing about the calls that it has overtaken.
         let returned = (self.line(batch.line).returned).wrapping_sub(batch.returned_before);
         let node = self.lanes.knowledge.first_node;

@@ -7,8 +7,9 @@ use biglock::lock::{OneshotReceiver, Promise, catch_panic, promise};
 use biglock::{Outside, Time};
 use bytes::Bytes;
 
+use super::watches::Watching;
 use crate::client::error::{ClientError, LastResponse};
-use crate::codec::{BYTES_PER_CALL, MAX_BATCHED_CALL};
+use crate::codec::{AnswerDigest, BYTES_PER_CALL, MAX_BATCHED_CALL};
 
 pub(crate) type CallResult = Result<Bytes, ClientError>;
 
@@ -16,6 +17,8 @@ pub(crate) type CallResult = Result<Bytes, ClientError>;
 pub(crate) enum Kind {
     Command,
     Read,
+    /// A read that is repeated until its answer differs from a known one.
+    Watch,
 }
 
 /// A command's session and sequence number. It keeps both until it ends.
@@ -25,7 +28,7 @@ pub(crate) struct Number {
     pub(crate) sequence: u64,
 }
 
-/// A command or query that has no result yet. It is either in the queue or in one batch.
+/// A command or query that has no result yet. It is in the queue or in one batch, or it rests.
 pub(crate) struct UserCall {
     /// Counts the client's calls, in the order in which they began.
     pub(super) id: u64,
@@ -43,6 +46,8 @@ pub(crate) struct UserCall {
     pub(crate) number: Option<Number>,
     /// Whether this is a command that has been sent, in any request.
     pub(crate) may_have_run: bool,
+    /// Set if the kind is `Watch`.
+    watching: Option<Box<Watching>>,
     /// `None` once the caller has its result.
     result: Option<Promise<CallResult>>,
 }
@@ -65,9 +70,30 @@ impl UserCall {
             is_detached: false,
             number: None,
             may_have_run: false,
+            watching: None,
             result: Some(result),
         };
         (call, receiver)
+    }
+
+    /// `timeout` applies to each poll. If no change is found, the result is the known answer.
+    pub(crate) fn of_watch(
+        query: Bytes,
+        timeout: Duration,
+        watching: Watching,
+    ) -> (UserCall, OneshotReceiver<CallResult>) {
+        let (mut call, receiver) = UserCall::new(Kind::Watch, query, timeout);
+        call.watching = Some(Box::new(watching));
+        (call, receiver)
+    }
+
+    pub(crate) fn watching(&self) -> &Watching {
+        self.watching.as_ref().expect("the call is a watch's")
+    }
+
+    /// Whether the call's future has been dropped.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.result.as_ref().is_some_and(Promise::is_abandoned)
     }
 
     /// Whether the caller still waits for the result.
@@ -93,7 +119,8 @@ impl UserCall {
 
     /// The bytes that the call adds to a batch.
     pub(super) fn size(&self) -> usize {
-        self.payload.len() + BYTES_PER_CALL
+        let digest = self.watching.as_ref().map(|_| size_of::<AnswerDigest>());
+        self.payload.len() + BYTES_PER_CALL + digest.unwrap_or(0)
     }
 
     fn place(&self) -> Place {

@@ -33,6 +33,7 @@ impl ClientLockState {
             return closer;
         }
         self.phase = self.phase.max(Phase::Draining);
+        self.fail_resting(&ClientError::Closed);
         self.closers.extend(closer);
         None
     }

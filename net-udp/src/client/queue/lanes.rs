@@ -11,7 +11,7 @@ use crate::client::lane::Lane;
 
 /// Lanes beyond this number are closed when they become idle. Only administrative requests can
 /// need so many.
-const MAX_IDLE: usize = 4 * super::MAX_LANES_PER_LINE;
+const MAX_IDLE: usize = super::MAX_LANES;
 
 /// After a socket could not be opened, calls wait this long for an existing lane instead.
 const OPEN_PAUSE: Duration = Duration::from_secs(1);
@@ -84,7 +84,7 @@ impl Lanes {
         self.idle.drain(..)
     }
 
-    pub(super) fn on_open_failure(&mut self, now: Time) {
+    pub(crate) fn on_open_failure(&mut self, now: Time) {
         self.open_not_before = now + OPEN_PAUSE;
     }
 

@@ -1,4 +1,4 @@
-//! Adapts the size and the spacing of batches to the replies, separately for commands and reads.
+//! Adapts the size and the spacing of batches to the replies, separately for each kind of call.
 //!
 //! A call is sent at once if no request of its kind is in flight. Otherwise it waits for that
 //! request's reply, and shares the next request with the calls that have gathered meanwhile. With

@@ -7,8 +7,8 @@
 
 use biglock::lock::{OneshotReceiver, Promise, promise};
 
-/// One thread for each lane that the queue can use, and the watcher.
-const MAX_THREADS: usize = 4 * super::MAX_LANES_PER_LINE + 1;
+/// One thread for each lane that the client can use, and the watcher.
+const MAX_THREADS: usize = super::MAX_LANES + 1;
 
 #[derive(Default)]
 pub(crate) struct Workers {
@@ -18,6 +18,8 @@ pub(crate) struct Workers {
     pub(crate) busy: usize,
     /// Whether a thread is the watcher, or is on its way to become it.
     pub(crate) has_watcher: bool,
+    /// Whether a thread could not be started, and no other thread has become the watcher since.
+    pub(super) is_short_of_threads: bool,
     pub(crate) parked: Vec<Promise<()>>,
 }
 
@@ -32,7 +34,7 @@ impl Workers {
         if self.has_watcher || self.parked.is_empty() && self.count >= MAX_THREADS {
             return None;
         }
-        self.has_watcher = true;
+        (self.has_watcher, self.is_short_of_threads) = (true, false);
         Some(self.parked.pop().map_or_else(
             || {
                 self.count += 1;
@@ -42,10 +44,10 @@ impl Workers {
         ))
     }
 
-    /// Records that a thread has finished its batch. It becomes the watcher if there is none, and
+    /// Records that a thread has finished its work. It becomes the watcher if there is none, and
     /// otherwise must wait on the returned channel.
     pub(crate) fn on_idle(&mut self) -> Option<OneshotReceiver<()>> {
-        self.busy -= 1;
+        self.is_short_of_threads = false;
         std::mem::replace(&mut self.has_watcher, true).then(|| {
             let (wake, woken) = promise();
             self.parked.push(wake);

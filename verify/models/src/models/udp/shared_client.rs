@@ -10,6 +10,7 @@
 mod node;
 mod program;
 mod system;
+pub(crate) mod watches;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use biglock::raft::Sessions;
 use biglock::{NodeId, SessionReply, SessionRequest, Time};
-use biglock_udp::codec::{AnyAsk, CallOutcome, ClientReply, ClientRequest, MemberInfo, Outcome};
+use biglock_udp::codec::{
+    AnswerDigest, AnyAsk, CallOutcome, ClientReply, ClientRequest, MemberInfo, Notice, Outcome,
+    QueryId,
+};
 use bytes::Bytes;
 
 use crate::models::udp::process::{address, answer};
@@ -28,6 +31,11 @@ pub(super) struct Node {
     /// The commands that have arrived in a batch, and those that the node has refused.
     pub(super) batched: BTreeSet<u8>,
     pub(super) refused: BTreeSet<u8>,
+    /// A part of each answer that changes without a command.
+    revision: u8,
+    watched: Vec<QueryId>,
+    /// The client and the request ID of the listener.
+    listener: Option<(u64, u64)>,
 }
 
 /// The commands in a request.
@@ -49,6 +57,9 @@ impl Node {
             is_busy: false,
             batched: BTreeSet::new(),
             refused: BTreeSet::new(),
+            revision: 0,
+            watched: Vec::new(),
+            listener: None,
         }
     }
 
@@ -57,12 +68,29 @@ impl Node {
         let (wanted, own) = ((xid & TAG_MASK) >> TAG_SHIFT, u64::from(self.tag));
         let is_admitted = wanted == own || wanted == UNBOUND;
         let leader = Some((ID, Some(address(ID.0))));
+        let is_listener = matches!(ask, AnyAsk::Listen { .. });
         let outcome = is_admitted.then(|| self.outcome(ask)).flatten();
+        if is_listener {
+            self.listener = Some((client, xid));
+        }
         ClientReply {
             client,
             xid: xid & !TAG_MASK | own << TAG_SHIFT,
             outcome: outcome.unwrap_or(Outcome::NotLeader { leader }),
         }
+    }
+
+    /// Changes every answer. Returns the notice, if the node has a watch and a listener.
+    pub(super) fn change_answers(&mut self) -> Option<ClientReply> {
+        self.revision += 1;
+        let watched = std::mem::take(&mut self.watched);
+        let (client, xid) = self.listener.filter(|_| !watched.is_empty())?;
+        let outcome = notice(&Notice::Changed(watched));
+        Some(ClientReply {
+            client,
+            xid,
+            outcome,
+        })
     }
 
     /// Returns `None` for a leader query.
@@ -97,6 +125,18 @@ impl Node {
                 let answers = queries.iter().map(|query| self.read(query));
                 list(answers.map(CallOutcome::Done).collect())
             }
+            AnyAsk::Watches { polls, .. } => {
+                let outcomes = polls.iter().map(|poll| match self.read(&poll.query) {
+                    answer if AnswerDigest::of(&answer) != poll.known => CallOutcome::Done(answer),
+                    _ => {
+                        self.watched.push(QueryId::of(&poll.query));
+                        CallOutcome::Unchanged
+                    }
+                });
+                list(outcomes.collect())
+            }
+            AnyAsk::Listen { .. } if self.listener.is_none() => notice(&Notice::Missed),
+            AnyAsk::Listen { .. } => notice(&Notice::Changed(Vec::new())),
             AnyAsk::Members => {
                 let (voter, address) = (true, Some(address(ID.0)));
                 let (members, leader) = ([(ID, MemberInfo { voter, address })].into(), Some(ID));
@@ -114,8 +154,13 @@ impl Node {
         })
     }
 
-    /// The answer to a query consists of the query, the cluster's tag and the log.
+    /// The answer to a query consists of the query, the cluster's tag, the log and the revision.
     fn read(&self, query: &[u8]) -> Bytes {
-        [query, &[self.tag], &self.log].concat().into()
+        let revision = vec![u8::MAX; self.revision.into()];
+        [query, &[self.tag], &self.log, &revision].concat().into()
     }
+}
+
+fn notice(notice: &Notice) -> Outcome {
+    Outcome::Value(biglock::codec::encode(notice).into())
 }

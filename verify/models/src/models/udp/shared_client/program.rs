@@ -264,6 +264,7 @@ impl Program {
             if let Some(client) = client {
                 run.stop_early("the search ends with the callers, before the client is dropped");
                 drop(client);
+                self.system.time_out_listener();
             }
             self.system.released.wait();
             self.check_log();

@@ -13,7 +13,7 @@ use std::time::Duration;
 use biglock::lock::{Monitor, sync};
 use biglock::{Clock, Outside, Time};
 use biglock_udp::NodeAddress;
-use biglock_udp::codec::{self, AnyAsk, ClientRequest, SAFE_DATAGRAM};
+use biglock_udp::codec::{self, AnyAsk, ClientReply, ClientRequest, SAFE_DATAGRAM};
 use biglock_udp::internals::{
     ClientDatagrams, ClientLockState, ClientSystem, Datagrams, HostLookups, LaneSocket, Received,
 };
@@ -55,6 +55,8 @@ pub(super) struct Network {
     pub(super) sent: BTreeSet<u8>,
     pub(super) lookups: u32,
     waits: u32,
+    /// The socket of the listener for watches.
+    listener: Option<usize>,
     pub(super) monitor: Weak<Monitor<ClientLockState>>,
 }
 
@@ -63,6 +65,10 @@ pub(super) struct FakeSystem {
     network: Mutex<Network>,
     /// Makes loom try each order of the requests and the changes of the clock.
     order: Conflict,
+    /// The listener sleeps on these until a datagram arrives. Its waits time out only once the flag
+    /// is set, because it would otherwise loop for ever.
+    listener_times_out: sync::Mutex<bool>,
+    listener_woken: sync::Condvar,
     /// Raised when the client drops its system. Each of its threads has left its loop by then.
     pub(super) released: Signal,
 }
@@ -75,6 +81,8 @@ impl FakeSystem {
             clock: Clock::manual(),
             network: Mutex::new(network),
             order: Conflict::default(),
+            listener_times_out: sync::Mutex::new(false),
+            listener_woken: sync::Condvar::new(),
             released: Signal::default(),
         })
     }
@@ -102,6 +110,26 @@ impl FakeSystem {
         monitor.tick(&mut Outside::claim("time"), to);
         // A lane reads the clock without the client's lock.
         self.order.touch();
+    }
+
+    /// Changes every answer of the node, and calls `on_notice` if the node then sends a notice.
+    pub(super) fn change_answers(&self, on_notice: impl FnOnce()) {
+        self.order.begin_step();
+        let notice = self.network().nodes[0].change_answers();
+        // Lock even without a notice, so that the harness sees when this step has run.
+        let _lock = self.listener_times_out.lock();
+        let Some(notice) = notice else { return };
+        let socket = self.network().listener.expect("the listener has a socket");
+        self.network().send(socket, &notice);
+        self.listener_woken.notify_all();
+        on_notice();
+    }
+
+    /// Lets the listener's wait time out, so that it can notice that the client has closed.
+    pub(super) fn time_out_listener(&self) {
+        let mut times_out = self.listener_times_out.lock();
+        *times_out = true;
+        self.listener_woken.notify_all();
     }
 }
 
@@ -153,18 +181,26 @@ impl Network {
         if let Some(Fault::HeldUntil(_)) = fault {
             return self.held.push(request);
         }
-        let node = socket.min(self.nodes.len() - 1);
-        let (node, buffer) = (&mut self.nodes[node], &mut [0; SAFE_DATAGRAM]);
-        let reply = node.serve(request);
-        if fault.is_none() {
-            let reply = codec::encode_client_reply(buffer, CLUSTER, node::ID, &reply);
-            self.sockets[socket].push_back(reply.expect("it fits").into());
+        if let AnyAsk::Listen { .. } = request.ask {
+            self.listener = Some(socket);
         }
+        let node = socket.min(self.nodes.len() - 1);
+        let reply = self.nodes[node].serve(request);
+        if fault.is_none() {
+            self.send(socket, &reply);
+        }
+        let node = &mut self.nodes[node];
         if let Some((_, Fault::HeldUntil(later))) = self.fault
             && node.log.contains(&later)
         {
             self.held.drain(..).for_each(|late| drop(node.serve(late)));
         }
+    }
+
+    fn send(&mut self, socket: usize, reply: &ClientReply) {
+        let buffer = &mut [0; SAFE_DATAGRAM];
+        let reply = codec::encode_client_reply(buffer, CLUSTER, node::ID, reply);
+        self.sockets[socket].push_back(reply.expect("it fits").into());
     }
 }
 
@@ -179,6 +215,7 @@ impl Datagrams for Socket {
         // The other requests neither read nor change the node's state.
         let is_ordered = match &request.ask {
             AnyAsk::Session(_) | AnyAsk::Commands { .. } | AnyAsk::Read(_) => true,
+            AnyAsk::Watches { .. } | AnyAsk::Listen { .. } => true,
             AnyAsk::Reads(queries) => !queries.is_empty(),
             _ => false,
         };
@@ -219,6 +256,13 @@ impl ClientDatagrams for Socket {
     /// least, because each retry before that would multiply the executions.
     fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
         assert_unlocked("receives");
+        if self.0.network().listener == Some(self.1) {
+            let mut times_out = self.0.listener_times_out.lock();
+            while !*times_out && self.0.network().sockets[self.1].is_empty() {
+                self.0.listener_woken.wait(&mut times_out, None);
+            }
+            return (self.receive_now(buffer)).ok_or(io::ErrorKind::TimedOut.into());
+        }
         self.receive_now(buffer).ok_or_else(|| {
             self.0.network().waits += 1;
             assert!(self.0.network().waits < MAX_WAITS, "a call does not end");

@@ -1,0 +1,129 @@
+//! The public `Watch` type, which waits until the answer to a query changes.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::future::Mode;
+use super::handle::Client;
+use crate::client::error::ClientError;
+use crate::client::queue::calls::{Kind, UserCall};
+use crate::client::queue::watches::{Known, Watching};
+use crate::codec::{AnswerDigest, QueryId};
+
+/// Follows the answer to a query. Create it with the method `watch` of a [`Client`], a
+/// [`KvClient`](crate::KvClient) or a [`TypedClient`](crate::TypedClient).
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # fn follow(client: &biglock_udp::KvClient) -> Result<(), biglock_udp::ClientError> {
+/// let mut watch = client.watch("settings");
+/// loop {
+///     if let Some(value) = watch.next(Duration::from_secs(60))? {
+///         println!("the settings are now {value:?}");
+///     }
+/// }
+/// # }
+/// ```
+///
+/// **Every answer is linearizable,** like that of a read. A watch skips intermediate answers, so it
+/// can miss a change that is undone. If you must notice every change, put a revision number into
+/// the answer.
+///
+/// While `next` waits, the client repeats the query once a second, and whenever the node reports a
+/// change. An unchanged answer is not transferred again. A failover or a lost datagram therefore
+/// needs no handling, and a waiting watch has no thread or socket of its own. A watch also keeps
+/// its client open, like a clone.
+///
+/// # Limits
+///
+/// Answers are compared as bytes. An answer that contains a `HashMap` can seem to change although
+/// it has not, because the order of its entries varies. Use a `BTreeMap`.
+///
+/// After commands, a node repeats all watched queries, and spends at most a tenth of its apply
+/// thread's time on that. The delay of a change thus grows with the number of distinct queries and
+/// their cost. If an idle follower serves the watch, add up to one heartbeat interval.
+///
+/// In these cases, a change is noticed only by the next poll, within a second:
+///
+/// - The node already has 65,536 watches, or 16 MiB of watched queries.
+/// - The query is larger than 16 KiB, or the node runs release 0.4.0. Each poll then transfers the
+///   whole answer.
+///
+/// An answer above 16 MiB fails with [`ClientError::AnswerTooLarge`].
+pub struct Watch<T, E = ClientError> {
+    client: Client,
+    /// Returns the encoded query, or why it cannot be encoded.
+    query: Box<dyn Fn() -> Result<Bytes, E> + Send + Sync>,
+    decode: fn(Bytes) -> Result<T, E>,
+    /// The answer that `next` has returned last.
+    known: Option<Known>,
+}
+
+impl<T, E: From<ClientError>> Watch<T, E> {
+    pub(super) fn new(
+        client: &Client,
+        query: impl Fn() -> Result<Bytes, E> + Send + Sync + 'static,
+        decode: fn(Bytes) -> Result<T, E>,
+    ) -> Watch<T, E> {
+        Watch {
+            client: client.clone(),
+            query: Box::new(query),
+            decode,
+            known: None,
+        }
+    }
+
+    /// The first call returns the current answer. Each later call waits for an answer that differs
+    /// from the one returned last, and returns `None` if there is none within `timeout`.
+    ///
+    /// Each call reads at least once, so a `timeout` of zero just checks for a change. A read that
+    /// has begun is always finished. While the cluster is unavailable, a call can therefore exceed
+    /// `timeout` by the [client's timeout](Client::with_timeout).
+    ///
+    /// # Errors
+    /// Like a [read](Client::read), for example if the cluster has no majority for the client's
+    /// timeout. Also if the client is [closed](Client::close), which ends the wait. No change is
+    /// lost by an error, so you can call `next` again.
+    pub fn next(&mut self, timeout: Duration) -> Result<Option<T>, E> {
+        Mode::block(|mode| self.wait(mode, timeout))
+    }
+
+    /// Like [`next`](Watch::next), as a future that works with any executor. The wait begins when
+    /// the future is first polled. Dropping the future loses no change.
+    ///
+    /// # Errors
+    /// See [`next`](Watch::next).
+    pub async fn next_async(&mut self, timeout: Duration) -> Result<Option<T>, E> {
+        self.wait(Mode::Async, timeout).await
+    }
+
+    async fn wait(&mut self, mode: Mode, timeout: Duration) -> Result<Option<T>, E> {
+        let (client, query) = (&self.client, (self.query)()?);
+        let answer = match self.known.clone() {
+            None => client.start(mode, Kind::Read, query).await?,
+            Some(known) => {
+                let watching = Watching {
+                    known,
+                    query: QueryId::of(&query),
+                    until: client.shared().system.clock.now() + timeout,
+                };
+                let call = UserCall::of_watch(query, client.timeout, watching);
+                client.start_call(mode, call).await?
+            }
+        };
+        if self.known.as_ref().is_some_and(|it| it.answer == answer) {
+            return Ok(None);
+        }
+        let (value, digest) = ((self.decode)(answer.clone())?, AnswerDigest::of(&answer));
+        self.known = Some(Known { answer, digest });
+        Ok(Some(value))
+    }
+}
+
+impl<T, E> fmt::Debug for Watch<T, E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,262 @@
+//! Watches. In this file, the clocks of the client and of its one node advance only when a test
+//! says so. `failures` has clusters in real time, and `node` talks to a node in single datagrams.
+
+mod failures;
+mod node;
+mod partition;
+mod tap;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use biglock::Clock;
+use biglock::kv::Command;
+use biglock_doubles::manual_time;
+use biglock_udp::codec::SAFE_DATAGRAM;
+use biglock_udp::{ClientError, KvClient, Watch};
+use bytes::Bytes;
+
+use crate::cluster::Cluster;
+use crate::common::TIMEOUT;
+use crate::executor::block_on;
+use tap::{Tap, pass};
+
+const SECOND: Duration = Duration::from_secs(1);
+const FOREVER: Duration = Duration::MAX;
+
+type KeyWatch = Watch<Option<Bytes>>;
+type Next = Result<Option<Option<Bytes>>, ClientError>;
+
+/// A call of `next` on another thread.
+struct Waiter(Receiver<(KeyWatch, Next)>);
+
+impl Waiter {
+    fn start(mut watch: KeyWatch, timeout: Duration) -> Waiter {
+        let (report, result) = channel();
+        let wait = move || {
+            let next = watch.next(timeout);
+            drop(report.send((watch, next)));
+        };
+        std::thread::Builder::new().spawn(wait).unwrap();
+        Waiter(result)
+    }
+
+    #[track_caller]
+    fn end(self) -> (KeyWatch, Next) {
+        self.0.recv_timeout(TIMEOUT).expect("the wait ends")
+    }
+
+    #[track_caller]
+    fn expect(self, value: impl Into<Bytes>) -> KeyWatch {
+        let (watch, next) = self.end();
+        assert!(next.unwrap() == Some(Some(value.into())), "another value");
+        watch
+    }
+
+    #[track_caller]
+    fn assert_waits(&self) {
+        assert!(self.0.try_recv().is_err(), "the wait has ended");
+    }
+}
+
+struct Scene {
+    cluster: Cluster,
+    tap: Arc<Tap>,
+    client: KvClient,
+}
+
+impl Scene {
+    fn new() -> Scene {
+        let cluster = Cluster::start_with(1, SAFE_DATAGRAM, |it| it.clock = Clock::manual());
+        manual_time::tick(&cluster.nodes[&1].node, 1000);
+        let (tap, client) = Tap::client(cluster.config());
+        Scene {
+            cluster,
+            tap,
+            client,
+        }
+    }
+
+    /// Sets a key, and waits until the node has sent its notices.
+    fn put(&self, key: &str, value: impl Into<Bytes>) {
+        let node = &self.cluster.nodes[&1].node;
+        let proposal = node.propose(Command::put(key, value)).unwrap();
+        proposal.wait().unwrap();
+        manual_time::settle(node);
+    }
+
+    /// A watch that has returned its first answer.
+    fn watch(&self, key: &str) -> KeyWatch {
+        let mut watch = self.client.watch(key);
+        assert!(watch.next(Duration::ZERO).unwrap().is_some());
+        watch
+    }
+
+    /// Starts the client's first wait, and lets its two polls pass. The second poll comes when the
+    /// node has learned the listener's address.
+    fn first_wait(&self, watch: KeyWatch, timeout: Duration) -> Waiter {
+        let waiter = Waiter::start(watch, timeout);
+        self.tap.wait_until(|it| it.unchanged == 2);
+        waiter
+    }
+}
+
+#[test]
+fn a_watch_returns_the_current_value_and_then_each_other_one() {
+    let scene = Scene::new();
+    let mut watch = scene.client.watch("a");
+    let mut check = || watch.next(Duration::ZERO).unwrap();
+    assert_eq!([check(), check()], [Some(None), None]);
+    scene.put("a", "skipped");
+    scene.put("a", "1");
+    assert_eq!([check(), check()], [Some(Some("1".into())), None]);
+    scene.put("a", "undone");
+    scene.put("a", "1");
+    assert_eq!(check(), None);
+    scene.client.delete("a").unwrap();
+    assert_eq!(check(), Some(None));
+}
+
+#[test]
+fn only_a_change_of_its_answer_wakes_a_watch() {
+    let scene = Scene::new();
+    scene.put("a", "0");
+    let waiter = scene.first_wait(scene.watch("a"), FOREVER);
+    scene.put("b", "1");
+    scene.put("a", "0");
+    scene.put("a", "1");
+    let watch = waiter.expect("1");
+    let counts = |it: &tap::Traffic| (it.notices, it.polls);
+    assert_eq!(counts(&scene.tap.traffic()), (1, 3));
+
+    let waiter = Waiter::start(watch, FOREVER);
+    scene.tap.wait_until(|it| it.unchanged == 3);
+    scene.put("a", "2");
+    waiter.expect("2");
+}
+
+#[test]
+fn a_wait_polls_each_second_and_ends_at_its_timeout() {
+    let scene = Scene::new();
+    let waiter = scene.first_wait(scene.watch("a"), 2 * SECOND + SECOND / 2);
+    for polls in [3, 4] {
+        pass(&scene.client, SECOND);
+        scene.tap.wait_until(|it| it.unchanged == polls);
+    }
+    waiter.assert_waits();
+    pass(&scene.client, SECOND / 2);
+    assert_eq!(waiter.end().1.unwrap(), None);
+    assert_eq!(scene.tap.traffic().polls, 4);
+}
+
+#[test]
+fn the_next_poll_repairs_a_lost_notice() {
+    let scene = Scene::new();
+    scene.tap.change(|it| it.drops_notices = true);
+    let waiter = scene.first_wait(scene.watch("a"), FOREVER);
+    scene.put("a", "1");
+    scene.tap.wait_until(|it| it.notices == 1);
+    waiter.assert_waits();
+    pass(&scene.client, SECOND);
+    waiter.expect("1");
+}
+
+#[test]
+fn a_changed_nat_mapping_costs_at_most_a_second_and_notices_then_resume() {
+    let scene = Scene::new();
+    let waiter = scene.first_wait(scene.watch("a"), FOREVER);
+    scene.tap.change(|it| it.mapping += 1);
+    scene.put("a", "1");
+    pass(&scene.client, SECOND);
+    let waiter = Waiter::start(waiter.expect("1"), FOREVER);
+    scene.tap.wait_until(|it| it.unchanged >= 3);
+    scene.put("a", "2");
+    waiter.expect("2");
+}
+
+#[test]
+fn a_notice_that_overtakes_the_reply_causes_another_poll() {
+    for is_duplicated in [false, true] {
+        let scene = Scene::new();
+        let waiter = scene.first_wait(scene.watch("a"), FOREVER);
+        scene.put("a", "1");
+        let watch = waiter.expect("1");
+        (scene.tap).change(|it| (it.holds_replies, it.duplicates_notices) = (true, is_duplicated));
+        let waiter = Waiter::start(watch, FOREVER);
+        scene.tap.wait_until(|it| it.unchanged == 3);
+        scene.put("a", "2");
+        scene.tap.wait_until(|it| it.notices == 2);
+        scene.tap.change(|it| it.holds_replies = false);
+        waiter.expect("2");
+        assert_eq!(scene.tap.traffic().polls, 5);
+    }
+}
+
+#[test]
+fn a_dropped_future_loses_no_change() {
+    let scene = Scene::new();
+    let (mut watch, context) = (scene.watch("a"), &mut Context::from_waker(Waker::noop()));
+    {
+        let mut future = pin!(watch.next_async(FOREVER));
+        assert!(future.as_mut().poll(context).is_pending());
+        scene.tap.wait_until(|it| it.unchanged == 2);
+        scene.put("a", "1");
+        // The client fetches the new value for a future that is never polled again.
+        scene.tap.wait_until(|it| it.polls == 3);
+    }
+    let next = block_on(watch.next_async(FOREVER)).unwrap();
+    assert_eq!(next, Some(Some("1".into())));
+}
+
+#[test]
+fn a_large_answer_is_sent_only_when_it_has_changed() {
+    const SIZE: usize = 20_000;
+    let scene = Scene::new();
+    scene.put("a", vec![1; SIZE]);
+    let waiter = scene.first_wait(scene.watch("a"), FOREVER);
+    scene.put("b", "1");
+    pass(&scene.client, SECOND);
+    scene.tap.wait_until(|it| it.unchanged == 3);
+    assert_eq!(scene.tap.traffic().reads, 1);
+    scene.put("a", vec![2; SIZE]);
+    waiter.expect(vec![2; SIZE]);
+    assert_eq!(scene.tap.traffic().reads, 2);
+}
+
+#[test]
+fn a_node_of_0_4_0_gets_a_plain_read_each_second_until_it_is_upgraded() {
+    let scene = Scene::new();
+    scene.tap.change(|it| it.is_node_old = true);
+    let waiter = Waiter::start(scene.watch("a"), FOREVER);
+    scene.tap.wait_until(|it| it.read_answers == 2);
+    scene.put("a", "1");
+    pass(&scene.client, SECOND);
+    let watch = waiter.expect("1");
+    assert_eq!(scene.tap.traffic().reads, 3);
+
+    scene.tap.change(|it| it.is_node_old = false);
+    let waiter = Waiter::start(watch, FOREVER);
+    for answers in 4..20 {
+        (scene.tap).wait_until(|it| it.read_answers >= answers || it.unchanged > 0);
+        if scene.tap.traffic().unchanged > 0 {
+            break;
+        }
+        pass(&scene.client, SECOND);
+    }
+    scene.put("a", "2");
+    waiter.expect("2");
+}
+
+#[test]
+fn closing_the_client_ends_a_wait() {
+    let scene = Scene::new();
+    let waiter = scene.first_wait(scene.watch("a"), FOREVER);
+    scene.client.close().unwrap();
+    let (mut watch, next) = waiter.end();
+    for next in [next, watch.next(FOREVER)] {
+        assert!(matches!(next, Err(ClientError::Closed)), "{next:?}");
+    }
+}
