@@ -43,3 +43,4 @@ mod timeout_advice;
 mod trace;
 mod two_node_move;
 mod warnings;
+mod watch;

@@ -23,6 +23,7 @@ pub use members::pause;
 pub enum Command {
     Put(keys::Put),
     Get(keys::Get),
+    Watch(keys::Watch),
     Append(keys::Append),
     Delete(keys::Delete),
     Cas(keys::Cas),
@@ -39,6 +40,7 @@ pub fn run(command: &Command) -> anyhow::Result<ExitCode> {
     let result = match &command {
         Command::Put(args) => keys::put(args),
         Command::Get(args) => keys::get(args),
+        Command::Watch(args) => keys::watch(args),
         Command::Append(args) => keys::append(args),
         Command::Delete(args) => keys::delete(args),
         Command::Cas(args) => keys::cas(args),
@@ -71,7 +73,11 @@ impl Command {
     /// Whether this subcommand changes the stored data, the membership or the leader.
     fn writes(&self) -> bool {
         match self {
-            Command::Get(_) | Command::List(_) | Command::Snapshot(_) | Command::Backup(_) => false,
+            Command::Get(_)
+            | Command::Watch(_)
+            | Command::List(_)
+            | Command::Snapshot(_)
+            | Command::Backup(_) => false,
             Command::Members(args) => args.changes(),
             _ => true,
         }
@@ -81,6 +87,7 @@ impl Command {
         match self {
             Command::Put(args) => &args.cluster,
             Command::Get(args) => &args.cluster,
+            Command::Watch(args) => &args.cluster,
             Command::Append(args) => &args.cluster,
             Command::Delete(args) => &args.cluster,
             Command::Cas(args) => &args.cluster,
