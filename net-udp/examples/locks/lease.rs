@@ -1,0 +1,103 @@
+//! The client's side of the lock service.
+
+use std::time::Duration;
+
+use biglock::{BoxError, Clock, Time};
+use biglock_udp::TypedClient;
+
+use crate::service::{Locks, Owner, Request, Status, Token};
+
+/// A holder gives up `ttl / DRIFT_DIVISOR` of its lease, in case its clock is slower than the
+/// leader's.
+const DRIFT_DIVISOR: u32 = 100;
+
+const EXPIRED: &str = "the lease has expired: acquire the lock again";
+
+/// A lock that has been granted. Dropping it releases the lock.
+pub struct Lease {
+    place: Place,
+    /// Pass this with each write to the protected resource, which must refuse lower tokens.
+    pub token: Token,
+}
+
+/// A place in the queue of a lock. Dropping it leaves the queue.
+struct Place {
+    client: TypedClient<Locks>,
+    owner: Owner,
+    ttl: Duration,
+    /// Unlike `Instant`, this clock keeps counting while the machine is suspended.
+    clock: Clock,
+    /// A time before the latest successful `Acquire` or `Renew` was sent. The cluster counts the
+    /// lease from a later moment, so the lease ends here first.
+    sent: Time,
+}
+
+impl Lease {
+    /// Waits until the lock is granted. Waiters get it in the order of their requests.
+    pub async fn acquire(
+        client: &TypedClient<Locks>,
+        lock: &str,
+        ttl: Duration,
+    ) -> Result<Lease, BoxError> {
+        let (owner, lock) = (Owner(getrandom::u64()?), lock.into());
+        // From here on, an error or a dropped future releases the place: `Acquire` may have run.
+        let mut place = Place {
+            client: client.clone(),
+            owner,
+            ttl,
+            clock: Clock::monotonic(),
+            sent: Time::ZERO,
+        };
+        let mut status = place.extend(&Request::Acquire { owner, lock, ttl }).await?;
+        let mut watch = client.watch(owner);
+        loop {
+            let until_renewal = (place.sent + ttl / 3).since(place.clock.now());
+            status = match status {
+                Status::Gone => return Err(EXPIRED.into()),
+                // A grant adds no time to the lease, and the news of it may be old.
+                Status::Held(token) if !place.remaining().is_zero() => {
+                    return Ok(Lease { place, token });
+                }
+                _ if until_renewal.is_zero() => place.extend(&Request::Renew(owner)).await?,
+                _ => watch.next_async(until_renewal).await?.unwrap_or(status),
+            };
+        }
+    }
+
+    /// For how long nobody else can get the lock.
+    pub fn remaining(&self) -> Duration {
+        self.place.remaining()
+    }
+
+    /// Restarts the lease. Call it every third of the TTL. After an error, the lock is still held
+    /// for the time that [remains](Lease::remaining).
+    pub async fn renew(&mut self) -> Result<(), BoxError> {
+        match self.place.extend(&Request::Renew(self.place.owner)).await? {
+            Status::Held(_) => Ok(()),
+            _ => Err(EXPIRED.into()),
+        }
+    }
+}
+
+impl Place {
+    async fn extend(&mut self, request: &Request) -> Result<Status, BoxError> {
+        let sent = self.clock.now();
+        let status = self.client.call_async(request).await?;
+        if status != Status::Gone {
+            self.sent = sent;
+        }
+        Ok(status)
+    }
+
+    fn remaining(&self) -> Duration {
+        let end = self.sent + (self.ttl - self.ttl / DRIFT_DIVISOR);
+        end.since(self.clock.now())
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        // A call runs even if its future is never polled. If it fails, the lease expires instead.
+        drop(self.client.call_async(&Request::Release(self.owner)));
+    }
+}
