@@ -28,7 +28,7 @@ const WARN_AFTER: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct Timer {
     /// When the state machine needs a command, and that command.
-    next: Option<(Time, Payload)>,
+    next: Option<(Time, Result<Payload, String>)>,
     /// The index of the latest command that the timer has appended. Until that entry is applied,
     /// `next` does not reflect it.
     appended: u64,
@@ -71,7 +71,10 @@ impl NodeState {
         let Some((due, command)) = self.timer.as_ref().and_then(|timer| timer.next.clone()) else {
             return;
         };
-        let appended = self.append_timer_command(at, command);
+        let appended = match command {
+            Ok(command) => (self.append_timer_command(at, command)).map_err(StuckTimer::Refused),
+            Err(why) => Err(StuckTimer::Unencodable(why)),
+        };
         if let Some(timer) = &mut self.timer {
             timer.record_attempt(at.now, due, appended);
         }
@@ -123,7 +126,7 @@ impl NodeState {
 
 impl Timer {
     /// Records the attempt to append the command that was `due`, with its index or its refusal.
-    fn record_attempt(&mut self, now: Time, due: Time, appended: Result<u64, ProposeError>) {
+    fn record_attempt(&mut self, now: Time, due: Time, appended: Result<u64, StuckTimer>) {
         if self.last_attempt.replace(now).is_none_or(|last| last < due) {
             self.first_attempt = now;
         }
@@ -132,7 +135,7 @@ impl Timer {
                 self.appended = index;
                 StuckTimer::StaysDue
             }
-            Err(why) => StuckTimer::Refused(why),
+            Err(problem) => problem,
         };
         if !self.has_warned && self.first_attempt + WARN_AFTER <= now {
             (self.has_warned, self.warning) = (true, Some(Box::new(problem)));

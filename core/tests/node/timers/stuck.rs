@@ -93,6 +93,14 @@ fn a_refused_command_causes_one_warning_with_the_reason() {
 }
 
 #[test]
+fn a_command_that_cannot_be_encoded_causes_one_warning_and_stops_nothing() {
+    let mut node = Stepped::with_lease(&Lease::with(Quirk::UnencodableCommand));
+    let [warning] = node.pass_until(7000).try_into().unwrap();
+    assert!(warning.contains("a JSON value"), "{warning}");
+    assert!(node.node.propose("grant").is_ok());
+}
+
+#[test]
 fn a_refused_command_is_retried() {
     let lease = Lease::default();
     let mut node = Stepped::with_lease(&lease);
