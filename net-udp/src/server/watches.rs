@@ -6,8 +6,8 @@
 //! thread, between two jobs of the state machine, so neither sees a half-applied batch.
 //!
 //! A pass delays commands. It therefore works in short slices, and rests nine times as long as it
-//! has worked. Commands lose at most a tenth of the apply thread, but with many distinct queries a
-//! notice comes later.
+//! has worked. Passes thus take at most a tenth of the apply thread, but with many distinct queries
+//! a notice comes later. The polls are ordinary reads, and are not part of that tenth.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,6 +27,9 @@ use crate::locked_state::watches::{MAX_QUERY_BYTES, MAX_WATCHES, Recipient};
 /// After this time, a slice starts no further query and sends no further notice.
 const SLICE: Duration = Duration::from_millis(1);
 const REST_PER_WORK: u32 = 9;
+
+/// A slice can seem very long because the process was paused. That must not stop the notices.
+const MAX_REST: Duration = Duration::from_secs(3);
 
 /// The estimated cost of waking the threads for a slice, which counts as work.
 const WAKE_UP: Duration = Duration::from_micros(20);
@@ -175,7 +178,7 @@ impl Passes {
         // A manual clock may stand still, and then a rest would never end.
         let wake_up = WAKE_UP * u32::from(!clock(&self.inbox).is_manual());
         let now = self.now();
-        self.rest_end = now + (now.since(begun) + wake_up) * REST_PER_WORK;
+        self.rest_end = now + MAX_REST.min((now.since(begun) + wake_up) * REST_PER_WORK);
         if pass.is_done() {
             self.await_entries(outside);
         } else {

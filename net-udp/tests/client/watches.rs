@@ -250,6 +250,27 @@ fn a_node_of_0_4_0_gets_a_plain_read_each_second_until_it_is_upgraded() {
     waiter.expect("2");
 }
 
+/// The test sends one poll at a time, as an overloaded client does.
+#[test]
+fn a_routine_poll_does_not_overtake_a_queued_one() {
+    let scene = Scene::new();
+    scene.tap.change(|it| it.is_node_old = true);
+    let [mut older, mut newer] = ["a", "b"].map(|key| scene.watch(key));
+    let threads = scene.client.client().manual_threads();
+    let context = &mut Context::from_waker(Waker::noop());
+    let mut older = pin!(older.next_async(FOREVER));
+    assert!(older.as_mut().poll(context).is_pending());
+    while scene.tap.traffic().reads < 3 {
+        threads.take_job().unwrap().run();
+    }
+    scene.put("b", "1");
+    let mut newer = pin!(newer.next_async(FOREVER));
+    assert!(newer.as_mut().poll(context).is_pending());
+    pass(&scene.client, SECOND);
+    threads.take_job().unwrap().run();
+    assert!(newer.poll(context).is_ready());
+}
+
 #[test]
 fn closing_the_client_ends_a_wait() {
     let scene = Scene::new();

@@ -41,9 +41,10 @@ use crate::codec::{AnswerDigest, QueryId};
 /// Answers are compared as bytes. An answer that contains a `HashMap` can seem to change although
 /// it has not, because the order of its entries varies. Use a `BTreeMap`.
 ///
-/// After commands, a node repeats all watched queries, and spends at most a tenth of its apply
-/// thread's time on that. The delay of a change thus grows with the number of distinct queries and
-/// their cost. If an idle follower serves the watch, add up to one heartbeat interval.
+/// Each waiting watch costs its node one read per second, so keep its query cheap. After commands,
+/// the node also repeats all watched queries, for at most a tenth of its apply thread's time. The
+/// delay of a change thus grows with the number of distinct queries and their cost. If an idle
+/// follower serves the watch, add up to one heartbeat interval.
 ///
 /// In these cases, a change is noticed only by the next poll, within a second:
 ///

@@ -141,7 +141,11 @@ impl ClientLockState {
             && end <= self.now
         {
             self.watches.rest_ends.pop_first();
-            let (_, call) = (self.watches.resting.remove(&key)).expect("the call rests");
+            let (_, mut call) = (self.watches.resting.remove(&key)).expect("the call rests");
+            // A routine poll goes to the end of the queue, or the oldest watches could take all
+            // turns under overload. A call with a notice keeps its ID, and so its earlier place.
+            self.next_id += 1;
+            call.id = self.next_id;
             self.end_rest(call);
         }
     }
