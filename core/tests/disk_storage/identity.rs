@@ -73,6 +73,8 @@ fn a_stored_registry_proves_that_the_log_was_lost() {
             assert!(why.contains(FILE) && why.contains("only copy"), "{why}");
             assert!(!folder.path().join(crate::FILE).exists());
         } else {
+            // No interrupted creation leaves this file, so it would be refused.
+            fs::remove_file(folder.path().join("biglock.place")).unwrap();
             assert!(open(folder.path(), 1).is_new());
         }
     }

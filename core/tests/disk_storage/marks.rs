@@ -104,8 +104,7 @@ fn a_new_directory_drops_the_marks_of_a_former_node() {
     let (former, new) = (filled(), folder());
     write_marks(former.path(), SAMPLE);
     fs::copy(former.path().join(MARKS), new.path().join(MARKS)).unwrap();
-    // Without this file, the directory would be refused.
-    fs::write(new.path().join("biglock.writes"), "").unwrap();
-    drop(DiskStorage::create(new.path(), 1).unwrap());
+    assert!(DiskStorage::create(new.path(), 1).is_err());
+    drop(DiskStorage::open_unfinished(new.path(), 1.into()).unwrap());
     assert_eq!(marks_in(new.path()), Marks::default());
 }

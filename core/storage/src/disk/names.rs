@@ -44,18 +44,22 @@ pub fn is_generated(name: &str) -> bool {
 /// Fails if a new storage in `folder`, which has the entries `names`, would delete or overwrite a
 /// file that another program may have created.
 ///
-/// A creation begins with `biglock.writes`. So next to a data file, such names are left over from
-/// an interrupted creation, or they belong to a node, whose directory other checks refuse.
+/// A creation makes `biglock.writes`, then `log.new`, and renames that to the log before it makes
+/// any other such file. So only `log.new` can be left over in a directory that has no log.
 pub fn refuse_reserved_names(folder: &Path, names: &[String]) -> Result<(), StorageError> {
-    let is_used = names.iter().any(|name| is_data_file(name));
-    match names.iter().find(|name| is_expendable(name)) {
-        Some(name) if !is_used => Err(StorageError::with_remedy(
+    let was_begun = names.iter().any(|name| name == write_numbers::FILE);
+    let is_left_over = |name: &str| was_begun && name == segment::UNFINISHED;
+    match names
+        .iter()
+        .find(|name| is_expendable(name) && !is_left_over(name))
+    {
+        Some(name) => Err(StorageError::with_remedy(
             format!(
                 "{} contains {name}, which a node would mistake for one of its own files",
                 folder.display()
             ),
             "move it, or choose another directory",
         )),
-        _ => Ok(()),
+        None => Ok(()),
     }
 }

@@ -56,14 +56,31 @@ pub(super) fn require_files(path: &Path, id: NodeId) -> Result<(), StorageError>
     Err(no_data(&folder, id))
 }
 
-/// Fails if creating a storage would destroy another program's file. This runs before the directory
-/// is locked, because the locked files would make it look like that of an interrupted creation.
-pub(super) fn refuse_foreign_files(path: &Path) -> Result<(), StorageError> {
+/// Lists a directory for [`require_unused`]. This runs before the directory is locked, because the
+/// locked files would make it look like that of an interrupted creation. If the directory cannot be
+/// a node's, a reserved name fails already here, so that the directory stays unchanged.
+pub(super) fn list_before_creation(path: &Path) -> Result<Vec<String>, StorageError> {
     // For any other path, creating the directory either succeeds or has the better error.
     if !path.is_dir() {
-        return Ok(());
+        return Ok(Vec::new());
     }
-    refuse_reserved_names(path, &list(path)?.1)
+    let (_, names) = list(path)?;
+    if !names.iter().any(|name| is_data_file(name)) {
+        refuse_reserved_names(path, &names)?;
+    }
+    Ok(names)
+}
+
+/// Fails if creating a storage in the locked directory would destroy a node's data, or another
+/// program's file among `names`. The node comes first, because its files must not be moved.
+pub(super) fn require_unused(
+    shared: &Shared,
+    id: NodeId,
+    names: &[String],
+) -> Result<(), StorageError> {
+    refuse_log(shared, id)?;
+    refuse_remains(shared, id)?;
+    refuse_reserved_names(&shared.folder.path(""), names)
 }
 
 /// Fails unless the locked directory has a log that a node may use.
@@ -73,14 +90,20 @@ pub(super) fn require_log(shared: &Shared, id: NodeId) -> Result<(), StorageErro
     if has_log(&**folder)? {
         return Ok(());
     }
-    let path = folder.path(write_numbers::FILE);
-    let (_, last) = WriteNumbers::open(folder.clone()).map_err(unreadable(&path))?;
-    refuse_lost_log(&**folder, id, last.as_ref())?;
+    refuse_remains(shared, id)?;
     Err(no_data(&**folder, id))
 }
 
+/// Like [`refuse_lost_log`], but reads the write numbers itself.
+fn refuse_remains(shared: &Shared, id: NodeId) -> Result<(), StorageError> {
+    let folder = &shared.folder;
+    let path = folder.path(write_numbers::FILE);
+    let (_, last) = WriteNumbers::open(folder.clone()).map_err(unreadable(&path))?;
+    refuse_lost_log(&**folder, id, last.as_ref())
+}
+
 /// Fails if the locked directory has a log, or another command is filling it.
-pub(super) fn refuse_log(shared: &Shared, id: NodeId) -> Result<(), StorageError> {
+fn refuse_log(shared: &Shared, id: NodeId) -> Result<(), StorageError> {
     unfinished::check(shared, id)?;
     if !has_log(&*shared.folder)? {
         return Ok(());
