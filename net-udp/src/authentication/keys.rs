@@ -71,7 +71,10 @@ struct Shared {
 
 struct Current {
     keys: KeyRing,
-    /// When a client must reload the file: `Keys::INTERVAL` after the latest read began.
+    /// When the latest of the finished reads began.
+    read_at: Time,
+    /// When a client must reload the file: `Keys::INTERVAL` after the latest read ended.
+    /// `Time::NEVER` while a client reads it.
     stale_at: Time,
     /// Whether the latest reload found that other users can read or change the file.
     is_exposed: bool,
@@ -221,6 +224,7 @@ impl Keys {
         checked.log_warnings();
         let current = Mutex::new(Current {
             keys: checked.keys,
+            read_at: Time::ZERO,
             stale_at: Time::ZERO + Keys::INTERVAL,
             is_exposed: false,
             last_error: LastError::default(),
@@ -286,15 +290,17 @@ impl Keys {
         let Some(file) = &self.0.file else {
             return Ok(false);
         };
-        let stale_at = self.0.clock.now() + Keys::INTERVAL;
+        let began = self.0.clock.now();
         let new = parse(file, read(file));
         let exposure = check_mode(file).err();
+        let ended = self.0.clock.now();
         let mut current = self.current();
+        current.stale_at = ended + Keys::INTERVAL;
         // Several threads may reload at once. A slow read must not undo a later one.
-        if stale_at < current.stale_at {
+        if began < current.read_at {
             return new.map(|_| false);
         }
-        current.stale_at = stale_at;
+        current.read_at = began;
         let new = new?;
         let former = replace(&mut current.keys, new.keys.clone());
         let was_exposed = replace(&mut current.is_exposed, exposure.is_some());
@@ -313,11 +319,23 @@ impl Keys {
         self.0.file.is_some()
     }
 
-    /// Reloads the file if the latest read, through any clone, began `Keys::INTERVAL` ago or more.
+    /// Reloads the file if the latest read, through any clone, ended `Keys::INTERVAL` ago or more.
+    /// While one caller reads a slow file, the others continue with the current keys.
     pub(crate) fn reload_if_stale(&self) {
-        if self.has_file() && self.0.clock.now() >= self.current().stale_at {
+        if self.has_file() && self.claim_reload() {
             self.reload_and_log(Keys::read_again);
         }
+    }
+
+    /// Whether a reload is due. If so, the caller must run it, and no other is due until it ends.
+    fn claim_reload(&self) -> bool {
+        let now = self.0.clock.now();
+        let mut current = self.current();
+        let is_due = now >= current.stale_at;
+        if is_due {
+            current.stale_at = Time::NEVER;
+        }
+        is_due
     }
 
     pub(crate) fn reload_and_log(&self, read: impl FnOnce(&Path) -> io::Result<Vec<u8>>) {

@@ -123,3 +123,42 @@ fn a_slow_reload_does_not_undo_a_later_one() {
     assert!(!slow.unwrap());
     assert!(keys.ring() == Keys::new([NEW]).unwrap().ring());
 }
+
+#[test]
+fn clients_skip_a_reload_while_one_runs_and_pause_after_its_end() {
+    let file = KeyFile::new();
+    let (keys, mut last_moment) = (&file.keys, Time::ZERO);
+    file.change(&[NEW]);
+    assert!(keys.claim_reload());
+    keys.reload_and_log(|path| {
+        keys.reload_if_stale();
+        assert!(keys.ring() == Keys::new([OLD]).unwrap().ring());
+        last_moment = keys.0.clock.now();
+        assert!((0..100_000_000).any(|_| keys.0.clock.now() > last_moment));
+        fs::read(path)
+    });
+    assert!(keys.ring() == Keys::new([NEW]).unwrap().ring());
+    let stale_at = keys.current().stale_at;
+    assert!(last_moment + Keys::INTERVAL < stale_at && stale_at < Time::NEVER);
+}
+
+#[test]
+fn a_slow_reload_does_not_use_up_the_timeout_of_a_query() {
+    let (_running, servers) = start(&[KeyFile::new()]);
+    let KeyFile { path: _path, keys } = KeyFile::new();
+    let timeout = Duration::from_millis(200);
+    let query = || query_status_with_keys(servers[&NodeId(1)], 1, timeout, Some(&keys));
+    // On a busy machine, the node may miss such a short timeout.
+    let has_succeeded = (0..50).any(|_| {
+        std::thread::scope(|scope| {
+            // The lock delays the reload like a slow file.
+            let held = keys.current();
+            let query = scope.spawn(query);
+            #[allow(clippy::disallowed_methods, reason = "a query has a real clock")]
+            std::thread::sleep(2 * timeout);
+            drop(held);
+            query.join().unwrap().is_ok()
+        })
+    });
+    assert!(has_succeeded);
+}
