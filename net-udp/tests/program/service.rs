@@ -1,9 +1,10 @@
 //! A node as a service of Unix: output that is not read, `nohup`, and the systemd unit.
 
-use std::fs;
+use std::fs::{self, Permissions};
 use std::io::Write;
 use std::net::UdpSocket;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
@@ -112,12 +113,15 @@ fn the_unit_gives_up_only_if_a_retry_cannot_help() {
     let in_use = format!("listen = '{}'", socket.local_addr().expect("an address"));
     cluster.key_file("short", "secret");
     cluster.key_file("empty", "");
+    cluster.key_file("exposed", &"k".repeat(32));
+    fs::set_permissions(folder.join("exposed"), Permissions::from_mode(0o644)).expect("a file");
     for (line, words, is_retried) in [
         ("id = 0", "node IDs start at 1", false),
         ("not TOML", "not valid TOML", false),
         ("max-datagram = 100", "max_datagram", false),
         ("key-file = 'short'", "6 characters", false),
         ("key-file = 'empty'", "has no key", true),
+        ("key-file = 'exposed'", "chmod 600", true),
         ("key-file = 'missing'", "cannot read the key file", true),
         ("data = 'unmounted'", "volume is mounted", true),
         ("listen = '[fe80::1%absent0]:1'", "interface", true),
@@ -143,6 +147,7 @@ fn the_unit_gives_up_only_if_a_retry_cannot_help() {
         ended.exited_with(if is_retried { 1 } else { 78 }, &[words]);
         assert_eq!(is_restarted(&ended), is_retried, "{line}");
     }
+    assert!(is_restarted(&run(&["node", "--config=/nowhere/node.toml"])));
     assert!(!is_restarted(&run(&["node", "--no-such-flag"])));
 }
 

@@ -194,7 +194,7 @@ fn a_missing_setting_is_named_with_its_flag() {
     let mixed = ["--listen=[::1]:7", "--peers=2=127.0.0.1:7"];
     run(&[&["node", "--id=1", "--memory"], &mixed[..]].concat())
         .gave_up(&["cannot send to node 2", "IPv6 addresses for all"]);
-    run(&["node", "--config=/nowhere/node.toml"]).gave_up(&["cannot read /nowhere/node.toml"]);
+    run(&["node", "--config=/nowhere/node.toml"]).failed_with(&["cannot read /nowhere/node.toml"]);
 }
 
 #[test]

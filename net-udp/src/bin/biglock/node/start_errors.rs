@@ -24,19 +24,17 @@ pub fn of_settings(error: anyhow::Error) -> anyhow::Error {
 
 /// Whether this cause of invalid settings can go away by itself.
 fn may_pass(cause: &(dyn Error + 'static)) -> bool {
-    use ErrorKind::{IsADirectory, NotADirectory, NotFound, PermissionDenied};
+    use ErrorKind::{IsADirectory, NotADirectory};
     if let Some(error) = cause.downcast_ref::<io::Error>() {
-        let is_wrong_path = matches!(
-            error.kind(),
-            IsADirectory | NotADirectory | NotFound | PermissionDenied
-        );
+        // A file that is missing or forbidden may still be mounted, or get its owner and mode.
+        let is_wrong_path = matches!(error.kind(), IsADirectory | NotADirectory);
         return error.raw_os_error().is_some() && !is_wrong_path;
     }
-    // Another service may still have to write the key file, or to create the network interface.
-    // The TOML parser keeps only the text of an error.
+    // Another service may still have to write the key file or set its mode, or to create the
+    // network interface. The TOML parser keeps only the text of an error.
     matches!(
         cause.downcast_ref(),
-        Some(KeyError::Unreadable { .. } | KeyError::Empty { .. })
+        Some(KeyError::Unreadable { .. } | KeyError::Empty { .. } | KeyError::Exposed { .. })
     ) || cause.to_string().contains(NO_INTERFACE)
 }
 
