@@ -19,7 +19,7 @@ const FOR_LOOKUPS: u8 = 4;
 pub struct LookupStatus {
     /// The fingerprints of the node's keys (4 bytes each), in the order of its key file.
     pub keys: Vec<Fingerprint>,
-    /// Up to three host names of nodes, with their ports, that the node cannot resolve at present.
+    /// Up to three host names of peers, with their ports, that the node cannot resolve at present.
     pub unresolved: Vec<String>,
 }
 

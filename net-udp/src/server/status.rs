@@ -26,7 +26,13 @@ impl Server {
                 .map(Keys::fingerprints)
                 .unwrap_or_default();
             let unresolved = link.enter(outside, "list unresolved names", |state| {
-                let names = state.lookups.unresolved().take(LookupStatus::MAX_NAMES);
+                // A node needs only its peers' names. Behind a NAT, its own may never resolve.
+                let of_peers = state.addresses.host_names();
+                let names = state
+                    .lookups
+                    .unresolved()
+                    .filter(|name| of_peers.contains(name));
+                let names = names.take(LookupStatus::MAX_NAMES);
                 names.map(ToString::to_string).collect()
             });
             let status = LookupStatus { keys, unresolved };

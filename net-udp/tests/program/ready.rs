@@ -46,13 +46,15 @@ fn a_missing_node_a_waiting_founder_and_a_joining_node_are_not_ready() {
 }
 
 #[test]
-fn a_node_without_a_leader_names_the_hosts_that_it_cannot_resolve() {
+fn a_node_without_a_leader_names_the_peers_that_it_cannot_resolve() {
     let cluster = Cluster::reserve(2);
     // This counts as a host name, and its lookup fails without asking a name server.
     let unknown = "[fe80::1%absent0]:1";
     let known = cluster.addresses[1].replace("127.0.0.1", "localhost");
-    let peers = format!("{},2={known},3={unknown}", cluster.servers(1));
-    let _node = Program::start_node(&mut cluster.command(1, &peers));
+    let node = |own: &str| cluster.command(1, &format!("1={own},2={known},3={unknown}"));
+    biglock_launcher::init_new_directory(&node(&cluster.addresses[0])).expect("a data directory");
+    // The node's own name does not resolve either, which does not keep it from finding a leader.
+    let _node = Program::start_node(&mut node("[fe80::2%absent0]:1"));
     let reason = format!("it cannot resolve {unknown} (");
     let ended = run_until(&["ready", &cluster.addresses[0]], &reason);
     ended.exited_with(5, &["publishNotReadyAddresses", "podManagementPolicy"]);
