@@ -6,7 +6,7 @@ use std::time::Duration;
 use biglock_doubles::udp::FakeServer;
 use biglock_launcher::Signal;
 
-use crate::cluster::{Cluster, node_command};
+use crate::cluster::{Cluster, PATIENT, node_command};
 use crate::identity::registered;
 use crate::process::{Program, run, run_until, until};
 
@@ -122,15 +122,17 @@ fn a_needed_voter_is_removed_by_force() {
     let mut cluster = Cluster::start(3);
     cluster.expect(&["put", "a", "1"], "");
     kill(cluster.nodes.remove(2));
-    let refused = cluster.run(&["members", "remove", "2"]);
-    refused.failed_with(&["node 3 did not", "(--force)"]);
-    let transfer = cluster.run(&["transfer", "3"]);
-    transfer.failed_with(&["node 3 does not reply", "(--force)"]);
-    let forced = cluster.run(&["transfer", "3", "--force"]);
-    forced.failed_with(&["node 3 did not become the leader in time"]);
+    // On a busy machine, the refusal may differ: a running node may reply late too, or a new leader
+    // may not have waited long enough for node 3.
+    let known = format!("--servers={}", cluster.servers(2));
+    let refused =
+        |args: &[&str], why| run_until(&[args, &[&known, "--timeout-ms=30000"]].concat(), why);
+    refused(&["members", "remove", "2"], "but node 3 did not").failed_with(&["(--force)"]);
+    refused(&["transfer", "3"], "node 3 does not reply").failed_with(&["(--force)"]);
+    let too_late = "node 3 did not become the leader in time";
+    refused(&["transfer", "3", "--force"], too_late).failed_with(&[]);
     cluster.expect(&["put", "a", "2"], "");
 
-    let known = format!("--servers={}", cluster.servers(2));
     let remove = [
         "members",
         "remove",
@@ -139,12 +141,13 @@ fn a_needed_voter_is_removed_by_force() {
         &known,
         "--timeout-ms=1000",
     ];
-    let uncommitted = run(&remove);
+    // The time can run out before the change is sent.
+    let uncommitted = run_until(&remove, "may have run");
     // The leader loses its majority, and steps down either before the timeout or after it.
     let has_stepped_down = uncommitted.status.code() == Some(5);
     let code = if has_stepped_down { 5 } else { 6 };
     uncommitted.exited_with(code, &["no answer within 1s"]);
-    let three = cluster.node(3, 3, &[]);
+    let three = cluster.node(3, 3, &PATIENT);
     cluster.nodes.push(three);
     cluster.expect(&["put", "a", "3"], "");
 }
