@@ -1,7 +1,8 @@
 //! Commands that run out of file descriptors name that limit, at whichever file or socket it hits.
 
 use std::fs;
-use std::process::Command;
+
+use biglock_launcher::isolated_command;
 
 use crate::cluster::Cluster;
 use crate::process::{Ended, Program};
@@ -9,7 +10,7 @@ use crate::process::{Ended, Program};
 /// Runs the program with the standard streams, and `spare` more file descriptors.
 fn run_with(spare: usize, args: &[&str]) -> Ended {
     let script = format!("ulimit -n {} && exec \"$@\"", 3 + spare);
-    let mut shell = Command::new("/bin/sh");
+    let mut shell = isolated_command("/bin/sh");
     shell.args(["-c", &script, "sh", env!("CARGO_BIN_EXE_biglock")]);
     let mut program = Program::start(shell.args(args).env_remove("RUST_LOG"));
     program.close_stdin();

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use biglock_launcher::{Lines, Process, Signal, send_signal};
+use biglock_launcher::{Lines, Process, Signal, isolated_command, send_signal};
 use rustix::process::{Pid, test_kill_process};
 
 /// The limit for every wait. It is longer than any step takes on a busy machine.
@@ -27,11 +27,8 @@ pub struct Ended {
 
 /// A command that runs the program with these arguments.
 pub fn biglock(args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_biglock"));
-    command.args(args);
-    for name in ["RUST_LOG", "BIGLOCK_SERVERS", "BIGLOCK_KEY_FILE"] {
-        command.env_remove(name);
-    }
+    let mut command = isolated_command(env!("CARGO_BIN_EXE_biglock"));
+    command.args(args).env_remove("RUST_LOG");
     command
 }
 

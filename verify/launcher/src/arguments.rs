@@ -1,8 +1,18 @@
 //! Builds command lines for the `biglock` binary.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::path::Path;
+use std::process::Command;
+
+/// Returns a command for `program`, which is the binary or a shell that runs it. The command does
+/// not inherit the variables with which the user may have selected a cluster of their own.
+pub fn isolated_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.env_remove("BIGLOCK_SERVERS");
+    command.env_remove("BIGLOCK_KEY_FILE");
+    command
+}
 
 /// Returns the arguments that run a node with the data directory `data`. `peers` is an
 /// [`address_list`]. The caller may append more flags.

@@ -11,7 +11,7 @@ mod signal;
 #[cfg(test)]
 mod tests;
 
-pub use arguments::{address_list, node_arguments};
+pub use arguments::{address_list, isolated_command, node_arguments};
 pub use children::{end_children, output};
 pub use init::init_new_directory;
 pub use lines::Lines;

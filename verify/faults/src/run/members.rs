@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use biglock::{Clock, Time};
+use biglock_launcher::isolated_command;
 
 use super::cluster::{Cluster, addresses};
 use super::host::HostId;
@@ -29,11 +30,11 @@ impl Replacement {
         let Some(new) = cluster.add()? else {
             return Ok(None);
         };
-        let mut add = Command::new(&cluster.program);
+        let mut add = isolated_command(&cluster.program);
         let address = format!("{new}={}", HostId(new).node());
         add.args(["members", "--servers", &servers, "--timeout-ms", "10000"]);
         add.args(["add", &address]);
-        let mut remove = Command::new(&cluster.program);
+        let mut remove = isolated_command(&cluster.program);
         let servers = format!("{servers},{address}");
         remove.args(["members", "--servers", &servers, "--timeout-ms", "10000"]);
         remove.args(["remove", &old.to_string()]);
