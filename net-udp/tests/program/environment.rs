@@ -1,11 +1,14 @@
 //! `BIGLOCK_SERVERS` and `BIGLOCK_KEY_FILE`, and the status of all servers.
 
 use std::fs;
+use std::time::Duration;
 
+use biglock::{Change, NodeId};
+use biglock_udp::{Client, ClientConfig};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, PATIENT};
-use crate::process::{Ended, Program, biglock, run};
+use crate::process::{Ended, Program, biglock, run, until};
 
 const TIMEOUT: &str = "--timeout-ms=30000";
 
@@ -115,4 +118,52 @@ fn the_status_without_an_address_has_one_line_for_each_server() {
     status(2, &["--metrics"]).misused(&["address or --config"]);
     run(&["status"]).misused(&["address or --config", "BIGLOCK_SERVERS"]);
     run_with((&cluster.servers(2), &keys), &["ready"]).misused(&["required"]);
+}
+
+#[test]
+fn the_status_names_each_voter_and_learner_that_has_no_line() {
+    let cluster = Cluster::start(2);
+    let _three = cluster.node(3, 2, &["--join"]);
+    let mut config = ClientConfig::new(1, []);
+    let addresses = cluster.addresses[..2].iter();
+    config.addresses = addresses.map(|at| at.parse().expect("valid")).collect();
+    (config.timeout, config.patience) = (Duration::from_secs(30), Duration::from_secs(60));
+    let (id, address) = (NodeId(3), cluster.addresses[2].clone());
+    let client = Client::connect(config).expect("a client");
+    let added = client.change_members(Change::AddLearner { id, address });
+    added.expect("a learner");
+
+    let notes = |count| {
+        let ended = run_with((&cluster.servers(count), ""), &["status", TIMEOUT]);
+        ended.succeeded();
+        assert_eq!(ended.stdout.lines().count(), count, "{ended:?}");
+        [1, 2, 3].map(|id| ended.stderr.contains(&format!("node {id} is a member")))
+    };
+    assert_eq!(notes(1), [false, true, true]);
+    assert_eq!(notes(2), [false, false, true]);
+    assert_eq!(notes(3), [false; 3]);
+}
+
+#[test]
+fn a_timeout_names_the_variable_only_if_that_has_supplied_the_keys() {
+    let cluster = Cluster::start(1);
+    let flag = cluster.key_file("keys", &"k".repeat(32));
+    let (keys, at) = (flag.replace("--key-file=", ""), &cluster.addresses[0]);
+    for command in [
+        &["get", "a"][..],
+        &["put", "a", "1"],
+        &["status"],
+        &["status", at],
+        &["ready", at],
+    ] {
+        for flags in [&[][..], &[flag.as_str()]] {
+            let args = [command, flags, &["--timeout-ms=200"]].concat();
+            // On a busy machine, the time can run out before the request is sent.
+            until(|| {
+                let ended = run_with((at, &keys), &args);
+                ended.exited_with(6, &[]);
+                ended.stderr.contains("BIGLOCK_KEY_FILE") == flags.is_empty()
+            });
+        }
+    }
 }

@@ -125,6 +125,21 @@ fn what_an_interrupted_run_has_left_does_not_block_the_next() {
 }
 
 #[test]
+fn an_interrupted_run_excuses_no_name_that_it_cannot_have_left() {
+    let source = source();
+    for name in RESERVED.into_iter().filter(|name| *name != "log.new") {
+        let folder = tempfile::tempdir().expect("a directory");
+        for command in COMMANDS {
+            let folder = folder.path().join(command);
+            put_files(&folder, &[name]);
+            fs::write(folder.join("biglock.writes"), "").expect("a file");
+            create(command, &source, &folder).failed_with(&[name, "move it"]);
+            assert_intact(&folder, &[name]);
+        }
+    }
+}
+
+#[test]
 fn the_advice_for_a_killed_restore_names_exactly_its_files() {
     let (source, folder) = (source(), tempfile::tempdir().expect("a directory"));
     let folder = folder.path();

@@ -3,6 +3,10 @@
 use std::fs;
 use std::process::Command;
 
+use biglock_doubles::udp::FakeServer;
+use biglock_launcher::isolated_command;
+use biglock_udp::codec::{self, STATUS_DATAGRAM};
+
 use crate::cluster::Cluster;
 use crate::process::{Program, until};
 
@@ -26,7 +30,7 @@ fn the_documented_export_shows_a_dead_node_as_dead() {
     let script = script_for("biglock.prom").replace("127.0.0.1:7001", at);
     let script = script.replace("biglock status", "\"$0\" status");
     let export = || {
-        let mut shell = Command::new("sh");
+        let mut shell = isolated_command("sh");
         shell.args(["-ec", &script, env!("CARGO_BIN_EXE_biglock")]);
         let ended = Program::start(shell.current_dir(&cluster.folder)).ended();
         ended.succeeded();
@@ -98,4 +102,16 @@ fn the_alerts_use_only_metrics_that_a_leader_exports() {
     for name in names {
         assert!(exported.contains(&format!("\n{name}{{address=")), "{name}");
     }
+}
+
+#[test]
+fn the_metrics_do_not_depend_on_the_status_of_the_lookups() {
+    let cluster = Cluster::start(1);
+    let node = cluster.addresses[0].parse().expect("an address");
+    let relay = FakeServer::relay(None, node, |datagram| {
+        if datagram.bytes != codec::encode_lookups_request(&mut [0; STATUS_DATAGRAM], 1) {
+            datagram.forward();
+        }
+    });
+    crate::process::status(&["--metrics", &relay.address.to_string()]).succeeded();
 }

@@ -51,6 +51,7 @@ pub fn run(command: &Command) -> anyhow::Result<ExitCode> {
         Command::Backup(args) => backup::backup(args),
     };
     let result = result.inspect_err(|why| cluster.explain_no_leader(why));
+    let result = result.inspect_err(|why| cluster.explain_silence(why));
     if command.writes() {
         return result.map_err(|why| report_failed_write(cluster, why));
     }

@@ -6,7 +6,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use anyhow::{anyhow, ensure};
+use biglock_udp::{ClientError, LastResponse, QueryError};
 
+use crate::output::note;
 use crate::value_parsers::{self, Server, Servers};
 
 const SERVERS: &str = "BIGLOCK_SERVERS";
@@ -20,6 +22,22 @@ fn variable(name: &str) -> Option<OsString> {
 /// The default of `--key-file`.
 pub fn key_file() -> Option<PathBuf> {
     variable(KEY_FILE).map(Into::into)
+}
+
+/// Names the key file's variable if it is set and no node has answered, because nodes silently drop
+/// datagrams with other keys. Call this only if no flag overrides the variable.
+pub fn explain_silence(error: &anyhow::Error) {
+    let is_silence = error.chain().any(|cause| match cause.downcast_ref() {
+        Some(ClientError::TimedOut { heard, .. }) => *heard == LastResponse::Nothing,
+        _ => matches!(cause.downcast_ref(), Some(QueryError::TimedOut { .. })),
+    });
+    if is_silence && let Some(file) = key_file() {
+        note(format_args!(
+            "{KEY_FILE} selects the key file {}: unset it if this cluster has no keys, or correct \
+             it if the cluster has other keys",
+            file.display()
+        ));
+    }
 }
 
 /// Whether `--servers` or its variable is given.

@@ -38,6 +38,13 @@ impl Flags {
         self.addr.is_some() || self.config.is_some()
     }
 
+    /// If no node has answered, says where the keys came from, unless the command line shows that.
+    pub fn explain_silence(&self, error: &anyhow::Error) {
+        if self.key_file.is_none() && self.config.is_none() {
+            environment::explain_silence(error);
+        }
+    }
+
     /// The same flags, for the node at `addr`.
     pub fn at(&self, addr: NodeAddress) -> Flags {
         let addr = Some(addr);
@@ -84,7 +91,7 @@ pub struct Answers {
     pub at: SocketAddr,
     pub report: Report,
     pub details: Details,
-    /// `None` if the node runs release 0.4.0.
+    /// `None` if the node runs release 0.4.0, or was not asked.
     pub lookups: Option<LookupStatus>,
 }
 
@@ -125,6 +132,16 @@ impl OneNode {
     }
 
     pub fn query(&self, keys: Option<&Keys>, timeout: Duration) -> anyhow::Result<Answers> {
+        let mut answers = self.query_without_lookups(keys, timeout)?;
+        answers.lookups = query_lookups(answers.at, self.cluster, timeout, keys)?;
+        Ok(answers)
+    }
+
+    pub fn query_without_lookups(
+        &self,
+        keys: Option<&Keys>,
+        timeout: Duration,
+    ) -> anyhow::Result<Answers> {
         let (at, report) = find_node(&self.address, self.cluster, timeout, keys)?;
         let found = report.status.id;
         ensure!(
@@ -139,7 +156,7 @@ impl OneNode {
             at,
             report,
             details,
-            lookups: query_lookups(at, self.cluster, timeout, keys)?,
+            lookups: None,
         })
     }
 }

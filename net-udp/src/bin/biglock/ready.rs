@@ -47,6 +47,7 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
         match check(&node, keys.as_ref(), wait) {
             Err(_) if clock.now() < until => pause(),
             result => {
+                let result = result.inspect_err(|why| args.node.explain_silence(why));
                 result.with_context(|| format!("{} is not ready", node.address))?;
                 return Ok(ExitCode::SUCCESS);
             }

@@ -1,5 +1,6 @@
 //! `biglock status` without an address: prints one line for each server.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use serde_json::json;
 
 use super::{Args, Json, details};
 use crate::one_node::{Answers, OneNode};
-use crate::output::print_line;
+use crate::output::{note, print_line};
 use crate::{environment, errors};
 
 /// A server, and what it has answered.
@@ -31,10 +32,28 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     } else {
         table(&all)
     })?;
+    note_missing_members(&all);
     for (address, answers) in all {
         answers.with_context(|| format!("cannot show {address}"))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// An entry yields one answer even if it leads to several nodes, and the list may be outdated. A
+/// check of all nodes, as in a key rotation, would then miss some.
+fn note_missing_members(all: &[Queried]) {
+    let (mut members, mut shown) = (BTreeSet::new(), BTreeSet::new());
+    for answers in all.iter().filter_map(|(_, answers)| answers.as_ref().ok()) {
+        let status = &answers.report.status;
+        members.extend(status.members.union(&status.learners));
+        shown.insert(&status.id);
+    }
+    for id in members.difference(&shown) {
+        note(format_args!(
+            "{id} is a member, but its status is missing: check that it runs, and that it has its \
+             own entry in the list of servers"
+        ));
+    }
 }
 
 /// Queries all servers at once, so that the silent ones share one timeout.
