@@ -12,6 +12,8 @@
 //! | the followers' | a new leader | it accepts nothing before it knows |
 //! | all | a resent command that has run | its reply, from any leader |
 //! | all, and then none | a late duplicate of a refused command | it does not run |
+//! | all | an early snapshot does not fit | retries only after a change, and ever more rarely |
+//! | one | the state is slow to encode | snapshots take at most a tenth of the time |
 //! | all | a typed service with a timer | its own choice of commands; the timer fires |
 //! | all | the storage cannot tell its free space | a refusal after a failed snapshot |
 //! | two or all | nodes without a `growth_check`, as in 0.4.0 | they count as having room |
@@ -19,6 +21,7 @@
 //! `net-udp/tests/client/full_disk.rs` covers remote clients.
 
 mod cluster;
+mod early_snapshots;
 
 use std::time::Duration;
 
@@ -194,7 +197,11 @@ fn a_late_duplicate_of_a_refused_command_does_not_run() {
     assert!(cluster.call(&call(session, 1, put(1))).is_err());
     cluster.limit(ALL, Some(1000 * MIB));
     cluster.call(&call(session, 2, put(2))).unwrap();
-    assert!(cluster.call(&call(session, 1, put(1))).is_err());
+    // Each refusal counts for eight seconds.
+    for _ in 0..3 {
+        assert!(cluster.call(&call(session, 1, put(1))).is_err());
+        cluster.pass_seconds(5);
+    }
     assert_eq!(value(&mut cluster, "1"), None);
 }
 

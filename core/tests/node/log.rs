@@ -3,6 +3,8 @@
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use biglock::kv::{Command, KvStore};
+use biglock::raft::Room;
 use biglock::{
     Clock, Config, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside, Term, Time,
 };
@@ -208,4 +210,34 @@ fn a_node_that_joins_is_not_warned_that_it_was_removed() {
     let lines = Lines::of(|| node.receive(&mut Outside::claim("receiver"), message));
     let has = |text| lines.iter().any(|line| line.contains(text));
     assert!(has("receives a snapshot") && !has("removed"), "{lines:?}");
+}
+
+#[test]
+fn a_leader_logs_the_first_refusal_of_each_shortage_of_disk_space() {
+    let (config, network) = (Config::new(1, [1]), LocalNetwork::new());
+    let (storage, store) = (MemoryStorage::new(), KvStore::new());
+    let node = Node::start(config, storage, network.transport(1), store).unwrap();
+    node.read_barrier().unwrap();
+    let put = |size| node.propose(Command::put("a", vec![7; size]));
+    let set_room = |left| {
+        let (monitor, room) = (
+            node.internals().monitor(),
+            Room {
+                left,
+                ceiling: left,
+            },
+        );
+        monitor.enter(&mut Outside::caller(), "set the room", |state| {
+            state.raft.set_room(room)
+        });
+    };
+    for _ in 0..2 {
+        set_room(1000);
+        let lines =
+            Lines::of(|| (0..3).for_each(|_| assert!(put(2000).is_err() && put(1).is_ok())));
+        let warnings = lines.iter().filter(|line| line.contains("delete data"));
+        assert_eq!(warnings.count(), 1, "{lines:?}");
+        set_room(10_000);
+        put(2000).unwrap().wait().unwrap();
+    }
 }

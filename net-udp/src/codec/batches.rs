@@ -41,7 +41,7 @@ pub enum CallOutcome {
     Done(Bytes),
     /// The result is too large for a batch. The client gets it by resending this call alone.
     SendAlone {
-        /// The length of the result, in bytes.
+        /// The length of the result, in bytes. Zero if the command lacks disk space instead.
         size: u64,
     },
     /// The session does not exist, or no longer has the reply. The command may have run before.

@@ -23,6 +23,10 @@ use crate::link::Link;
 /// further query of a batch.
 const MAX_QUERY_TIME: Duration = Duration::from_millis(5);
 
+/// The outcome of a command that lacks disk space, even if only for a moment. It must not fail or
+/// delay the other commands of its batch, so the client is told to resend it alone.
+pub(super) const LACKS_ROOM: Outcome = Outcome::Refused(Refused::NoRoom { why: String::new() });
+
 /// Collects the outcomes of a batch of commands. They usually come from the apply thread, but the
 /// receiver thread adds those of refused commands at the same time.
 pub(super) struct Gathering {
@@ -105,7 +109,6 @@ fn call_outcome(outcome: Outcome) -> Result<CallOutcome, Outcome> {
             CallOutcome::SessionExpired
         }
         Outcome::TooLarge { size, limit } => CallOutcome::TooLarge { size, limit },
-        // The refusal must not fail the other commands, so the client has to ask for it alone.
         Outcome::Refused(Refused::NoRoom { .. }) => send_alone(0),
         other => return Err(other),
     })

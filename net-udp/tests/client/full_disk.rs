@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use biglock::disk_parts::Sizes;
 use biglock::kv::KvStore;
-use biglock::{Clock, Config, DiskStorage, Node, NodeId};
+use biglock::raft::Room;
+use biglock::{Clock, Config, DiskStorage, MemoryStorage, Node, NodeId, Outside, Storage};
 use biglock_doubles::disk::FakeDisk;
 use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::Refused;
@@ -15,13 +16,18 @@ use crate::common::{TIMEOUT, loopback};
 use crate::executor::block_on;
 
 fn full_node() -> (Node, KvClient) {
-    let (disk, store) = (Arc::new(FakeDisk::default()), KvStore::new());
+    let disk = Arc::new(FakeDisk::default());
     disk.limit(Some(512 << 10));
     let storage = DiskStorage::open_in(disk, NodeId(1), Sizes::default(), Clock::manual());
+    node_on(storage.unwrap())
+}
+
+fn node_on(storage: impl Storage + 'static) -> (Node, KvClient) {
+    let store = KvStore::new();
     let transport = bind(1, loopback()).with_reader(kv_reader(store.clone()));
     let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), transport.local_addr())]);
     config.timeout = TIMEOUT;
-    let node = start_node(Config::new(1, [1]), storage.unwrap(), transport, store).unwrap();
+    let node = start_node(Config::new(1, [1]), storage, transport, store).unwrap();
     (node, KvClient::connect(config).unwrap())
 }
 
@@ -43,4 +49,35 @@ fn a_refusal_gives_the_remedy_and_fails_no_other_call_of_its_batch() {
         block_on(delete).unwrap();
     }
     assert_eq!(client.get("a").unwrap(), None);
+}
+
+fn set_room(node: &Node, room: Room) {
+    let (monitor, outside) = (node.internals().monitor(), &mut Outside::caller());
+    monitor.enter(outside, "set the room", |state| state.raft.set_room(room));
+}
+
+/// More puts wait than the client has lanes. They leave singly, or in batches with the deletes.
+#[test]
+fn a_delete_does_not_wait_behind_writes_that_wait_for_room() {
+    for is_batched in [false, true] {
+        let (node, client) = node_on(MemoryStorage::new());
+        client.put("b", "1").unwrap();
+        let (left, ceiling) = (0, 1 << 30);
+        set_room(&node, Room { left, ceiling });
+        let (mut puts, mut deletes) = (Vec::new(), Vec::new());
+        for _ in 0..100 {
+            puts.push(client.put_async("a", "1"));
+            if is_batched {
+                deletes.push(client.delete_async("b"));
+            } else {
+                assert_eq!(client.get("a").unwrap(), None);
+            }
+        }
+        deletes.push(client.delete_async("b"));
+        deletes.into_iter().for_each(|it| block_on(it).unwrap());
+        assert_eq!(client.get("a").unwrap(), None);
+
+        set_room(&node, Room::UNLIMITED);
+        puts.into_iter().for_each(|it| block_on(it).unwrap());
+    }
 }

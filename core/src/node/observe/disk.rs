@@ -94,6 +94,8 @@ pub(crate) enum DiskEvent {
     /// The disk will soon have no space for a snapshot. Contains its free bytes.
     NearlyFull(u64),
     NoLongerFull,
+    /// This leader has begun to refuse commands. Contains an entry's size, and the error message.
+    CommandRefused(u64, String),
     FollowerStalls(NodeId),
     FollowerRecovered(NodeId),
     FollowerLostLog(NodeId),
@@ -166,6 +168,10 @@ impl DiskProblems {
         if std::mem::take(&mut self.lacks_room) {
             self.events.push(DiskEvent::HasRoom);
         }
+    }
+
+    pub(crate) fn command_refused(&mut self, size: u64, why: String) {
+        self.events.push(DiskEvent::CommandRefused(size, why));
     }
 
     pub(crate) fn space_checked(&mut self, is_nearly_full: bool, free: u64) {

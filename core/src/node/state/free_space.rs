@@ -10,7 +10,11 @@
 //! that, so the node takes one early:
 //!
 //! - when the log since the last snapshot is larger than the room that is left, and
-//! - after any new entry while the disk is nearly full, for at most a tenth of the time.
+//! - after any new entry while the disk is nearly full.
+//!
+//! With hardly any room left, these snapshots take at most a tenth of the time. An attempt that
+//! fails has filled the disk for a moment, which endangers its other users. So the next one needs
+//! new entries or more free space, and the pause before it doubles with each failure.
 //!
 //! Some storages cannot tell their free space, and the figure ignores most quotas. A node therefore
 //! also has no room from the failure of a snapshot that was due until a retry succeeds.
@@ -65,8 +69,49 @@ pub(super) struct FreeSpace {
     is_snapshot_due: bool,
     /// The earliest time for the next such snapshot.
     pause_end: Time,
+    /// Until when snapshots have taken more than a tenth of the time, and whether that was so at
+    /// the latest check.
+    rest_end: Time,
+    is_resting: bool,
+    /// The snapshot that the node is taking.
+    attempt: Option<Attempt>,
+    /// Set if the latest such attempt has failed.
+    backoff: Option<Backoff>,
     /// The index that a snapshot must reach to replace one in memory that did not fit.
     replaced_until: u64,
+}
+
+/// The time, the applied index and the free bytes when a snapshot began.
+#[derive(Clone, Copy)]
+struct Attempt {
+    began: Time,
+    applied: u64,
+    free: u64,
+}
+
+/// Holds back early snapshots after one or more failures in a row.
+struct Backoff {
+    failed: Attempt,
+    pause: Duration,
+    end: Time,
+    /// Whether the latest check has found that a retry is worthwhile.
+    allows_retry: bool,
+}
+
+impl FreeSpace {
+    /// Ends the pauses that are over. A snapshot is expected to fit if the node `has_room`.
+    fn update_pauses(&mut self, now: Time, applied: u64, free: u64, has_room: bool) {
+        self.is_resting = now < self.rest_end;
+        let Some(backoff) = &mut self.backoff else {
+            return;
+        };
+        let has_grown = free.saturating_sub(backoff.failed.free) >= MIN_RESERVE;
+        let may_fit = has_grown || applied > backoff.failed.applied;
+        backoff.allows_retry = may_fit && backoff.end <= now;
+        if has_grown && has_room {
+            self.backoff = None;
+        }
+    }
 }
 
 impl NodeState {
@@ -85,6 +130,7 @@ impl NodeState {
         let data = raft.snapshot_bytes() + log as u64;
         let unwritten = raft.bytes_after(self.disk.space.durable);
         let mut left = room_for(free.saturating_sub(unwritten), data);
+        (self.disk.space).update_pauses(now, raft.applied(), free, left > 0);
         if self.takes_snapshot() && old != Room::UNLIMITED {
             // The unfinished snapshot fills the space that was kept for it.
             left = left.max(old.left);
@@ -131,8 +177,15 @@ impl NodeState {
         let Some((MIN_RESERVE.., _)) = space.measured else {
             return false;
         };
-        let shortest = MIN_RESERVE.max(raft.snapshot_bytes() / 64);
-        let is_long = raft.bytes_since_snapshot() as u64 > raft.room().left.max(shortest);
+        if space.backoff.as_ref().is_some_and(|it| !it.allows_retry) {
+            return false;
+        }
+        let (left, shortest) = (
+            raft.room().left,
+            MIN_RESERVE.max(raft.snapshot_bytes() / 64),
+        );
+        let is_long = raft.bytes_since_snapshot() as u64 > left.max(shortest)
+            && (left >= shortest || !space.is_resting);
         let covered = self.covered_index();
         (is_long || space.is_snapshot_due) && raft.applied() > covered && raft.knows_members()
     }
@@ -160,6 +213,39 @@ impl NodeState {
         self.raft.snapshot().map_or(0, |it| it.last.index)
     }
 
+    /// Call this when the apply thread gets the job to freeze or encode the state.
+    pub(super) fn snapshot_attempt_begins(&mut self) {
+        let (began, applied, space) = (self.now, self.raft.applied(), &mut self.disk.space);
+        space.attempt = space.measured.map(|(free, _)| Attempt {
+            began,
+            applied,
+            free,
+        });
+    }
+
+    /// Starts the pauses that follow a snapshot, whether this node has taken or received it.
+    pub(super) fn pause_early_snapshots(&mut self, is_stored: bool) {
+        let (now, has_ended) = (self.now, !self.takes_snapshot());
+        let space = &mut self.disk.space;
+        let attempt = space.attempt.take_if(|_| has_ended);
+        let rest = attempt.map_or(Duration::ZERO, |it| 9 * now.since(it.began));
+        let pause = MIN_PAUSE.max(rest);
+        (space.is_snapshot_due, space.pause_end) = (false, now + pause);
+        (space.is_resting, space.rest_end) = (!rest.is_zero(), now + rest);
+        if is_stored {
+            space.backoff = None;
+        } else if let Some(failed) = attempt {
+            let doubled = space.backoff.as_ref().map(|it| it.pause.saturating_mul(2));
+            let pause = pause.max(doubled.unwrap_or_default());
+            space.backoff = Some(Backoff {
+                failed,
+                pause,
+                end: now + pause,
+                allows_retry: false,
+            });
+        }
+    }
+
     /// Records that a snapshot was stored, or did not fit.
     pub(super) fn snapshot_attempt_ended(&mut self, has_fit: bool) {
         if !self.growth.is_checked() {
@@ -167,10 +253,7 @@ impl NodeState {
         }
         // Only a snapshot that is due will be retried, and so can end the shortage.
         let has_failed = !has_fit && self.is_compaction_due();
-        let took = self.measures.taking_snapshot(self.now).unwrap_or_default();
         let space = &mut self.disk.space;
-        space.is_snapshot_due = false;
-        space.pause_end = self.now + MIN_PAUSE.max(9 * took);
         if has_failed {
             space.has_failed = true;
             let (left, ceiling) = (0, 0);

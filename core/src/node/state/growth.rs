@@ -10,7 +10,8 @@
 //! | too little | adds data | `NoRoom` |
 //!
 //! A client takes `NoRoom` to mean that its command has not run. A duplicate of the request may
-//! arrive just after the room has returned, so the leader keeps refusing that command for a while.
+//! arrive just after the room has returned, so the leader keeps refusing that command for a while
+//! after each refusal.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -38,6 +39,8 @@ pub(super) struct Growth {
     refused: BTreeMap<u64, u64>,
     /// Until when `refused` counts, and the error to repeat.
     last_refusal: Option<(Time, ProposeError)>,
+    /// The size of the entry whose refusal was logged, until there is room for such an entry again.
+    logged_size: Option<u64>,
 }
 
 impl Growth {
@@ -59,10 +62,11 @@ impl Growth {
     fn remember(&mut self, now: Time, (session, sequence): (u64, u64)) {
         if self.recent_refusal(now).is_none() {
             self.refused.clear();
-        } else if self.refused.len() >= MAX_SESSIONS {
+        } else if self.refused.len() >= MAX_SESSIONS && !self.refused.contains_key(&session) {
             self.refused.pop_first();
         }
-        self.refused.insert(session, sequence);
+        let highest = self.refused.entry(session).or_default();
+        *highest = sequence.max(*highest);
     }
 }
 
@@ -83,17 +87,18 @@ impl NodeState {
         if may_refuse && self.raft.role().leading().is_some() {
             return self.growth.check;
         }
-        self.growth.last_index = None;
+        (self.growth.last_index, self.growth.logged_size) = (None, None);
         None
     }
 
     /// Like [`propose`](NodeState::propose), but also stops at a command for which there is no
     /// room. Leaves the remaining proposals to the caller, which must drop them without the lock.
+    /// The flag is true if the error is such a refusal, which concerns only that command.
     pub(crate) fn propose_within_room(
         &mut self,
         now: Time,
         proposals: &mut std::vec::IntoIter<Classified>,
-    ) -> (usize, Result<(), ProposeError>) {
+    ) -> (usize, Result<(), ProposeError>, bool) {
         let last = self.raft.log().last().index;
         self.growth.last_index.get_or_insert(last);
         let (mut admitted, mut ahead, mut refusal) = (0, 0, Ok(()));
@@ -101,10 +106,15 @@ impl NodeState {
         let leads = self.stopped.is_none() && self.raft.role().leading().is_some();
         for (payload, _, adds_data) in proposals.as_mut_slice() {
             if *adds_data && leads && payload.command_len() <= self.raft.max_command() {
+                let size = entry_size(payload);
                 match self.admit_growth(now, ahead, payload) {
-                    Ok(true) => self.growth.last_index = Some(last + admitted as u64 + 1),
+                    Ok(true) => {
+                        self.growth.last_index = Some(last + admitted as u64 + 1);
+                        self.growth.logged_size.take_if(|logged| *logged <= size);
+                    }
                     Ok(false) => {}
                     Err(why) => {
+                        self.log_first_refusal(size, &why);
                         refusal = Err(why);
                         break;
                     }
@@ -117,8 +127,17 @@ impl NodeState {
         let (count, result) = self.propose(now, admitted);
         let last = self.raft.log().last().index;
         self.growth.last_index = self.growth.last_index.map(|index| index.min(last));
-        self.measures.counts.proposals_refused += u64::from(result.is_ok() && refusal.is_err());
-        (count, result.and(refusal))
+        let lacks_room = result.is_ok() && refusal.is_err();
+        self.measures.counts.proposals_refused += u64::from(lacks_room);
+        (count, result.and(refusal), lacks_room)
+    }
+
+    /// A large command can be refused before any node has warned that its disk is nearly full.
+    fn log_first_refusal(&mut self, size: u64, why: &ProposeError) {
+        if matches!(why, ProposeError::NoRoom { .. }) && self.growth.logged_size.is_none() {
+            self.growth.logged_size = Some(size);
+            self.measures.disk.command_refused(size, why.to_string());
+        }
     }
 
     /// Decides on a command that adds data, and would follow `ahead` bytes of new entries.
@@ -138,7 +157,7 @@ impl NodeState {
             return room.map(|()| true);
         };
         let earlier = self.growth.earlier_refusal(now, number).cloned();
-        let Some(why) = earlier.clone().or(room.err()) else {
+        let Some(why) = earlier.or(room.err()) else {
             return Ok(true);
         };
         if !self.would_run(number).ok_or(ProposeError::Busy)? {
@@ -148,7 +167,7 @@ impl NodeState {
         if self.growth.last_index > Some(self.raft.applied()) {
             return Err(ProposeError::Busy);
         }
-        if earlier.is_none() && matches!(why, ProposeError::NoRoom { .. }) {
+        if matches!(why, ProposeError::NoRoom { .. }) {
             self.growth.remember(now, number);
             let until = now + self.raft.settings().write_timeout();
             self.growth.last_refusal = Some((until, why.clone()));

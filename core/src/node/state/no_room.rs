@@ -84,6 +84,7 @@ impl NodeState {
 
     /// Fails the callers waiting for a snapshot, and pauses snapshots with exponential backoff.
     pub(super) fn postpone_snapshots(&mut self, error: StorageError) {
+        self.pause_early_snapshots(false);
         let shortage = &mut self.disk.shortage;
         let timeouts = FIRST_PAUSE << shortage.failures.min(MAX_DOUBLINGS);
         let timeout = self.raft.settings().election_timeout_max;
@@ -105,6 +106,7 @@ impl NodeState {
             self.disk.shortage.covered_bytes = 0;
         }
         self.snapshot_attempt_ended(true);
+        self.pause_early_snapshots(true);
         self.measures.disk.snapshot_stored();
         self.resume_snapshots();
     }

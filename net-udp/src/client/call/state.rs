@@ -50,6 +50,11 @@ pub(crate) struct ClientState {
     pub(crate) number: u32,
     /// How many times the previous request was sent.
     pub(crate) attempts: u32,
+    /// The recipient of each attempt at that request, except for those answered with `NotLeader`,
+    /// and the sender of the final reply. `NO_NODE` stands for an unknown node.
+    pub(crate) recipients: Vec<NodeId>,
+    /// Whether `Busy` ends the current request, if it comes from a node that takes batches.
+    pub(crate) ends_if_busy: bool,
     pub(crate) random: Rng,
     pub(crate) batch_test: BatchTest,
     pub(crate) binding: Binding,
@@ -157,6 +162,8 @@ impl ClientState {
             timeout: config.timeout,
             number: 0,
             attempts: 0,
+            recipients: Vec::new(),
+            ends_if_busy: false,
             batch_test: BatchTest::default(),
             random: for_calls,
             binding: Binding::new(),
@@ -198,6 +205,7 @@ impl ClientState {
     pub(crate) fn next_request(&mut self, ask: AnyAsk) -> Request {
         self.number = self.number % batch_test::MAX_CALL_NUMBER + 1;
         self.upload.cancel();
+        self.recipients.clear();
         self.encode(ask)
     }
 

@@ -1,4 +1,9 @@
 //! Sends a batch on a lane, and gives each caller its result.
+//!
+//! A command that waits for disk space must not keep a lane for small calls, because deletes need
+//! those lanes. In a batch, the node tells the client to resend such a command alone, which moves
+//! it to the lanes for large calls. A single command only gets `Busy`, as in an overload, so the
+//! client resends it as a batch to learn the difference.
 
 use std::time::Duration;
 
@@ -9,7 +14,7 @@ use super::{Callers, Lane};
 use crate::client::call::search::Target;
 use crate::client::error::{ClientError, LastResponse};
 use crate::client::queue::batches::{Batch, Report};
-use crate::client::queue::calls::{CallResult, Kind, UserCall};
+use crate::client::queue::calls::{CallResult, Kind, Recipients, UserCall};
 use crate::client::queue::lanes::Loan;
 use crate::client::shared::Shared;
 use crate::codec::{
@@ -68,7 +73,8 @@ pub(crate) fn send(shared: &Shared, outside: &mut Outside, mut batch: Batch, loa
             Fate::Resend => report.resend.push(call),
             Fate::ResendAlone(size) => {
                 call.is_large = true;
-                report.sizes.push(size);
+                // A refused command has no result, and has not kept the session alive.
+                report.sizes.extend((size > 0).then_some(size));
                 report.resend.push(call);
             }
             Fate::Unchanged(size) => {
@@ -106,12 +112,20 @@ fn exchange(
     }
     let request = request_of(batch, lane.knowledge.takes_batches());
     let is_batch = request.0.batch_len().is_some();
+    let is_small_command = |call: &UserCall| call.number.is_some() && !call.is_large;
+    lane.state.ends_if_busy =
+        matches!(&batch.calls[..], [call] if is_small_command(call) && !call.was_busy);
     let result = lane.request((shared, outside), request, batch);
+    lane.state.ends_if_busy = false;
     let attempts = lane.attempts();
+    for call in batch.calls.iter_mut().filter(|_| attempts > 0) {
+        (lane.state.recipients.iter()).for_each(|node| call.recipients.add(*node));
+        call.was_busy |= matches!(result, Ok(Outcome::Busy));
+    }
     let fates = result.and_then(|outcome| {
         let outcomes = match outcome {
-            // The node takes no batches.
-            Outcome::Undecided => Vec::new(),
+            // The node takes no batches, or the command is to be resent as one.
+            Outcome::Undecided | Outcome::Busy => Vec::new(),
             Outcome::Value(list) if is_batch => bounded::decode_within(&list, MAX_CONTENT)?,
             other => vec![single_outcome(batch.kind(), other)?; batch.calls.len()],
         };
@@ -151,8 +165,9 @@ fn request_of(batch: &Batch, takes_batches: Option<bool>) -> (AnyAsk, Target) {
         sequence: call.number.expect("all commands have numbers").sequence,
         command: call.payload.clone(),
     };
+    let needs_batch = |it: &UserCall| it.was_busy && !it.is_large && takes_batches == Some(true);
     let ask = match &calls[..] {
-        [call] => AnyAsk::Session(SessionRequest::Call {
+        [call] if !needs_batch(call) => AnyAsk::Session(SessionRequest::Call {
             session: number.session,
             sequence: number.sequence,
             seen,
@@ -236,6 +251,12 @@ fn fail_all(now: Time, batch: &Batch, error: &ClientError) -> Vec<Fate> {
 fn error_of(call: &UserCall, error: &ClientError) -> ClientError {
     match error {
         ClientError::TimedOut { heard, .. } => call.timed_out(*heard),
+        // The refusal may have been delayed, and another node may have run the command since.
+        ClientError::Refused(why @ Refused::NoRoom { .. })
+            if call.recipients == Recipients::Several =>
+        {
+            ClientError::RefusedInDoubt(why.clone())
+        }
         // The leader has found that no earlier attempt has run.
         ClientError::Refused(Refused::NoRoom { .. }) => error.duplicate(),
         _ if call.may_have_run && !error.may_have_run() => call.timed_out(LastResponse::Nothing),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use biglock::lock::{OneshotReceiver, Promise, catch_panic, promise};
-use biglock::{Outside, Time};
+use biglock::{NodeId, Outside, Time};
 use bytes::Bytes;
 
 use super::watches::Watching;
@@ -28,13 +28,31 @@ pub(crate) struct Number {
     pub(crate) sequence: u64,
 }
 
+/// The nodes that a command was sent to, and that may have led when it arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Recipients {
+    None,
+    One(NodeId),
+    Several,
+}
+
+impl Recipients {
+    pub(crate) fn add(&mut self, node: NodeId) {
+        *self = match *self {
+            Recipients::None => Recipients::One(node),
+            Recipients::One(only) if only == node => *self,
+            _ => Recipients::Several,
+        };
+    }
+}
+
 /// A command or query that has no result yet. It is in the queue or in one batch, or it rests.
 pub(crate) struct UserCall {
     /// Counts the client's calls, in the order in which they began.
     pub(super) id: u64,
     pub(crate) kind: Kind,
     pub(crate) payload: Bytes,
-    /// Whether the payload or the result is too large for a batch.
+    /// Whether the payload or the result is too large for a batch, or the command lacks disk space.
     pub(crate) is_large: bool,
     pub(crate) timeout: Duration,
     pub(super) begun: Time,
@@ -46,6 +64,9 @@ pub(crate) struct UserCall {
     pub(crate) number: Option<Number>,
     /// Whether this is a command that has been sent, in any request.
     pub(crate) may_have_run: bool,
+    pub(crate) recipients: Recipients,
+    /// Whether this is a small command that was sent singly, and answered with `Busy`.
+    pub(crate) was_busy: bool,
     /// Set if the kind is `Watch`.
     watching: Option<Box<Watching>>,
     /// `None` once the caller has its result.
@@ -70,6 +91,8 @@ impl UserCall {
             is_detached: false,
             number: None,
             may_have_run: false,
+            recipients: Recipients::None,
+            was_busy: false,
             watching: None,
             result: Some(result),
         };

@@ -61,6 +61,8 @@ pub struct Node {
     /// It waits for its first snapshot, so it serves no read.
     pub joins: bool,
     pub is_busy: bool,
+    /// As the leader, it refuses single commands for lack of disk space.
+    pub lacks_room: bool,
     /// It runs release 0.4.0, which drops a batch without a reply.
     pub is_old: bool,
     /// The error with which it ends every backup.
@@ -255,7 +257,12 @@ impl Node {
             self.first_admitted = self.first_admitted.or((xid as u32 != 0).then_some(now));
             let is_read = matches!(ask, AnyAsk::Read(_) | AnyAsk::Reads(_));
             let is_write = matches!(ask, AnyAsk::Session(_) | AnyAsk::Commands { .. });
+            let is_command = matches!(ask, AnyAsk::Session(SessionRequest::Call { .. }));
             match store {
+                _ if is_command && self.lacks_room && self.leads() => {
+                    let why = "delete data".into();
+                    (now, Outcome::Refused(codec::Refused::NoRoom { why }))
+                }
                 Some(store) if is_write && self.leads() => {
                     let host = self.id.0;
                     store.append(now + self.work, Origin { host, socket, xid }, ask);
