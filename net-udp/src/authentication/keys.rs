@@ -474,6 +474,4 @@ fn derive(place: &str, secrets: &[&[u8]]) -> Result<Checked, KeyError> {
 }
 
 #[cfg(test)]
-mod rotation_tests;
-#[cfg(test)]
 mod tests;

@@ -1,3 +1,5 @@
+mod rotation;
+
 use super::*;
 
 const OLD: &str = "0123456789abcdef0123456789abcdef";
