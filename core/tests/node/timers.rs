@@ -29,7 +29,6 @@ enum Quirk {
     WithoutTimers,
     NeverExpires,
     HugeCommand,
-    UnencodableCommand,
     EndlessLease,
     Fails,
 }
@@ -83,9 +82,6 @@ impl StateMachine for Lease {
         match self.0 {
             Quirk::WithoutTimers => Ok(None),
             Quirk::HugeCommand => Ok(Some((expiry, vec![0; 100 << 10].into()))),
-            Quirk::UnencodableCommand => {
-                Err(biglock::typed::TypedError::Unencodable("a JSON value".into()).into())
-            }
             Quirk::EndlessLease => Ok(Some((Time::NEVER, "expire".into()))),
             Quirk::Fails => Err("the index of leases is unreadable".into()),
             _ => Ok(Some((expiry, "expire".into()))),

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::node::{NodeState, NodeThreads};
-use biglock::{Bytes, MemoryStorage, Node, Outside, Time};
+use biglock::typed::{self, Command, State, Typed};
+use biglock::{Applied, Bytes, MemoryStorage, Node, Outside, StateMachine, Time};
+use serde::{Deserialize, Serialize};
 
 use super::{Lease, Quirk};
 use crate::harness::{Wire, config};
@@ -20,8 +22,12 @@ struct Stepped {
 
 impl Stepped {
     fn with_lease(lease: &Lease) -> Stepped {
+        Stepped::after_command(lease.clone(), "grant".into())
+    }
+
+    fn after_command(machine: impl StateMachine + 'static, command: Bytes) -> Stepped {
         let (storage, wire) = (MemoryStorage::new(), Wire::new().0);
-        let threads = Node::assemble(config(1, 1), storage, wire, lease.clone(), None).unwrap();
+        let threads = Node::assemble(config(1, 1), storage, wire, machine, None).unwrap();
         let outside = &mut Outside::claim("election");
         threads.monitor().tick(outside, Time::from_millis(1000));
         let mut ballot = threads.election_turn(outside, None).unwrap();
@@ -29,7 +35,7 @@ impl Stepped {
             ballot = threads.election_turn(outside, ballot).unwrap();
         }
         let node = Node::over(threads.clone());
-        let _grant = node.propose("grant").unwrap();
+        let _grant = node.propose(command).unwrap();
         threads.apply_turn(outside).unwrap();
         Stepped {
             threads,
@@ -94,10 +100,34 @@ fn a_refused_command_causes_one_warning_with_the_reason() {
 
 #[test]
 fn a_command_that_cannot_be_encoded_causes_one_warning_and_stops_nothing() {
-    let mut node = Stepped::with_lease(&Lease::with(Quirk::UnencodableCommand));
+    #[derive(Serialize, Deserialize)]
+    struct Expire(
+        #[serde(skip_serializing_if = "Option::is_none")] Option<u8>,
+        u8,
+    );
+
+    impl Command for Expire {
+        type Reply = ();
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Alarm;
+
+    impl State for Alarm {
+        type Command = Expire;
+
+        fn apply(&mut self, _: Applied, _: Expire) {}
+
+        fn next_deadline(&self) -> Option<(Time, Expire)> {
+            Some((Time::ZERO, Expire(None, 9)))
+        }
+    }
+
+    let command = typed::encode(&Expire(Some(1), 9)).unwrap();
+    let mut node = Stepped::after_command(Typed::new(Alarm), command.clone());
     let [warning] = node.pass_until(7000).try_into().unwrap();
-    assert!(warning.contains("a JSON value"), "{warning}");
-    assert!(node.node.propose("grant").is_ok());
+    assert!(warning.contains("does not survive encoding"), "{warning}");
+    assert!(node.node.propose(command).is_ok());
 }
 
 #[test]
