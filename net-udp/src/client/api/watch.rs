@@ -88,7 +88,7 @@ impl<T, E: From<ClientError>> Watch<T, E> {
     /// timeout. Also if the client is [closed](Client::close), which ends the wait. No change is
     /// lost by an error, so you can call `next` again.
     pub fn next(&mut self, timeout: Duration) -> Result<Option<T>, E> {
-        Mode::block(|mode| self.wait(mode, timeout))
+        Mode::block(|mode| self.find_change(mode, timeout))
     }
 
     /// Like [`next`](Watch::next), as a future that works with any executor. The wait begins when
@@ -97,10 +97,10 @@ impl<T, E: From<ClientError>> Watch<T, E> {
     /// # Errors
     /// See [`next`](Watch::next).
     pub async fn next_async(&mut self, timeout: Duration) -> Result<Option<T>, E> {
-        self.wait(Mode::Async, timeout).await
+        self.find_change(Mode::Async, timeout).await
     }
 
-    async fn wait(&mut self, mode: Mode, timeout: Duration) -> Result<Option<T>, E> {
+    async fn find_change(&mut self, mode: Mode, timeout: Duration) -> Result<Option<T>, E> {
         let (client, query) = (&self.client, (self.query)()?);
         let answer = match self.known.clone() {
             None => client.start(mode, Kind::Read, query).await?,

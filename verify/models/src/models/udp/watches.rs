@@ -28,6 +28,15 @@ pub(crate) const MODELS: &[Model] = &[
         ..UDP
     },
     Model {
+        name: "udp-watch-listener",
+        property: "a new listener that races with a command gets a notice after that command",
+        rules: &["wake-up", "transport"],
+        threads: 2,
+        goals: &[NOTICED, TOLD_TO_POLL],
+        body: new_listener,
+        ..UDP
+    },
+    Model {
         name: "udp-watch-stop",
         property: "a pass over the watches never sees half a batch, even while the node stops",
         threads: 3,
@@ -39,6 +48,7 @@ pub(crate) const MODELS: &[Model] = &[
 
 const ANSWERED: &str = "the poll gets the new answer";
 const NOTICED: &str = "a notice follows the poll";
+const TOLD_TO_POLL: &str = "the notice has no address, and the listener is told to poll";
 const PASS_RUNS: &str = "the pass runs before the stop";
 const PASS_CANCELLED: &str = "the stop cancels the pass";
 
@@ -129,6 +139,44 @@ fn registration(world: &World) {
         }
         let node = client.net.process(1).node;
         node.stop(&mut Outside::caller(), Stopped::Shutdown);
+    });
+}
+
+/// A client's first poll has been answered, and its listener arrives while a command is applied.
+fn new_listener(world: &World) {
+    let (mut client, _) = Client::of_leader(world, config(1, false));
+    let outcomes: Vec<CallOutcome> = decode(client.call(poll(COUNT, &count_reply(0))));
+    assert_eq!(outcomes, [CallOutcome::Unchanged]);
+    client.request(LISTEN_XID, &AnyAsk::Listen { listener: LISTENER });
+    let process = client.net.process(1);
+    (process.record().arrived).extend(client.net.in_flight.drain(..));
+    propose(&process, &mut Outside::caller(), 1);
+
+    // If the listener's reply leaves before the command runs, the poll that it causes may still
+    // find the old answer.
+    let is_reply_early = Arc::new(AtomicBool::new(false));
+    let (is_early, sender) = (is_reply_early.clone(), process.clone());
+    process.record().on_user_code = Some(Arc::new(move |code, _| {
+        if code == UserCode::StateMachine {
+            is_early.store(!sender.record().sent.is_empty(), Ordering::Relaxed);
+        }
+    }));
+    process.register_locks();
+    let receiver = receiver_thread(world, &mut client.net.peers[0]);
+    let applier = process.clone();
+    world.thread("apply", move |_| while applier.apply() {});
+    let there = world.clone();
+    world.finally(move || {
+        process.record().on_user_code = None;
+        client.net.peers[0].receiver = receiver.take();
+        client.net.pass(Duration::ZERO);
+        client.exchange();
+        let notices = take_notices(&mut client);
+        let is_noticed = notices.contains(&Notice::Changed(vec![QueryId::of(COUNT)]));
+        let is_told = notices.contains(&Notice::Missed) && !is_reply_early.load(Ordering::Relaxed);
+        assert!(is_noticed || is_told, "a watch misses a change");
+        there.reached(if is_noticed { NOTICED } else { TOLD_TO_POLL });
+        (process.node).stop(&mut Outside::caller(), Stopped::Shutdown);
     });
 }
 
