@@ -2,7 +2,7 @@
 //!
 //! The text has a fixed-width font, so its width is known without font data.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use textwrap::{Options, WordSplitter};
 
 use super::style::{STYLE, without_variables};
@@ -42,9 +42,9 @@ pub(super) struct Canvas<'a> {
     /// The y coordinates at which the lane names are repeated. No box spans these positions, so
     /// they can serve as page breaks in print.
     cuts: Vec<i32>,
-    lines: Vec<Markup>,
-    boxes: Vec<(usize, Markup)>,
-    arrows: Vec<Markup>,
+    lines: Vec<Html>,
+    boxes: Vec<(usize, Html)>,
+    arrows: Vec<Html>,
     words: Vec<Word>,
 }
 
@@ -265,7 +265,7 @@ impl<'a> Canvas<'a> {
     /// Appends the closing message and the legend, and returns the finished SVG. `name` is used in
     /// element IDs, so it must be unique within the HTML page. If `style` is set, the result is a
     /// standalone file, which starts with [`MARK`] and embeds the style sheet.
-    pub(super) fn finish(mut self, name: &str, style: bool) -> Markup {
+    pub(super) fn finish(mut self, name: &str, style: bool) -> Html {
         let diagram = self.diagram;
         let ending = diagram.ending_of_picture();
         let is_good = !diagram.goal.is_empty();
@@ -311,7 +311,7 @@ impl<'a> Canvas<'a> {
                 desc id=(described) {
                     "A space-time diagram; time runs downwards. Its lanes are " (diagram.lanes.join(", ")) ". It ends with: " (sentence)
                 }
-                @if style { style { (PreEscaped(without_variables(STYLE))) } }
+                @if style { style { (Html::from_already_escaped(without_variables(STYLE))) } }
                 // For printing, `sheets` reuses this group on each page, without the enclosing
                 // `svg`. The group therefore needs its own `diagram` class, or the styles would not
                 // apply.
@@ -331,7 +331,7 @@ impl Word {
     /// Renders this line of text. Text that may cross an arrow gets a halo in the background color
     /// to keep it legible. The halo is a second copy of the text behind the first, because some
     /// viewers cannot draw text and halo from a single element.
-    fn drawn(&self) -> Markup {
+    fn drawn(&self) -> Html {
         let Word { x, y, class, text } = self;
         let has_halo = ["again", "does", "step"].contains(class);
         html! {
@@ -342,7 +342,7 @@ impl Word {
 }
 
 /// Splits the diagram into pages for printing, with a page break at each y coordinate in `cuts`.
-fn sheets(group: &str, cuts: &[i32], width: i32, height: i32) -> Markup {
+fn sheets(group: &str, cuts: &[i32], width: i32, height: i32) -> Html {
     let ends = cuts.iter().copied().chain([height]);
     let begins = [0].into_iter().chain(cuts.iter().copied());
     html! {

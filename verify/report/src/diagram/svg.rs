@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::Markup;
+use maud::Html;
 
 use super::canvas::{Canvas, Frame, LIFE, LINE, PAD};
 use super::lost_wake_up::LostWakeUp;
@@ -16,7 +16,7 @@ const GUTTER: i32 = 20;
 impl Diagram {
     /// Renders the diagram as inline SVG, for an HTML page that includes [`STYLE`](super::STYLE).
     /// `name` is used in element IDs, so it must be unique within the page.
-    pub fn svg(&self, name: &str) -> Markup {
+    pub fn svg(&self, name: &str) -> Html {
         self.draw(name, false)
     }
 
@@ -25,7 +25,7 @@ impl Diagram {
         self.draw(name, true).into_string() + "\n"
     }
 
-    fn draw(&self, name: &str, style: bool) -> Markup {
+    fn draw(&self, name: &str, style: bool) -> Html {
         match &self.story {
             Story::Threads(rows) => threads(self, rows).finish(name, style),
             Story::Nodes(journey) => nodes::draw(self, journey).finish(name, style),

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::elements::{linked, markdown};
 use super::known_bugs;
@@ -13,7 +13,7 @@ use crate::table::ModelRow;
 use crate::table::rules::{self, Entry, Limit};
 
 /// Renders the "Coverage" and "Simulator" sections. Each is omitted if its checks did not run.
-pub(super) fn sites_and_samples(rows: &[ModelRow]) -> Markup {
+pub(super) fn sites_and_samples(rows: &[ModelRow]) -> Html {
     let samples: Vec<&ModelRow> = rows.iter().filter(|row| row.is_sample()).collect();
     let passed = samples.iter().filter(|row| row.passed()).count();
     let runs = samples.iter().map(|row| row.searched.count()).sum();
@@ -36,7 +36,7 @@ pub(super) fn sites_and_samples(rows: &[ModelRow]) -> Markup {
 }
 
 /// Renders the "Results by rule" section, or nothing if `scope` has no rules.
-pub(super) fn by_rule(rows: &[ModelRow], scope: &Scope) -> Markup {
+pub(super) fn by_rule(rows: &[ModelRow], scope: &Scope) -> Html {
     let entries = rules::by_rule(&scope.rules, rows);
     html! {
         @if !entries.is_empty() {
@@ -51,7 +51,7 @@ pub(super) fn by_rule(rows: &[ModelRow], scope: &Scope) -> Markup {
     }
 }
 
-fn rule(entry: &Entry<'_>, scope: &Scope) -> Markup {
+fn rule(entry: &Entry<'_>, scope: &Scope) -> Html {
     let verdict = entry.verdict();
     let class = match verdict {
         "holds" => "good",
@@ -89,7 +89,7 @@ fn rule(entry: &Entry<'_>, scope: &Scope) -> Markup {
     }
 }
 
-fn line(row: &ModelRow) -> Markup {
+fn line(row: &ModelRow) -> Html {
     let class = if row.passed() { "good" } else { "wrong" };
     let unit = row.searched.unit();
     html! {
@@ -112,7 +112,7 @@ fn verdict(row: &ModelRow) -> &'static str {
 }
 
 /// Renders the section that lists what this run skipped, and what no run ever checks.
-pub(super) fn unchecked(rows: &[ModelRow], scope: &Scope) -> Markup {
+pub(super) fn unchecked(rows: &[ModelRow], scope: &Scope) -> Html {
     let short = rows
         .iter()
         .filter(|row| !row.exhausted && row.found.is_none() && !row.is_sample());
@@ -154,7 +154,7 @@ pub(super) fn unchecked(rows: &[ModelRow], scope: &Scope) -> Markup {
     }
 }
 
-fn list(limits: &[Limit]) -> Markup {
+fn list(limits: &[Limit]) -> Html {
     html! {
         ul {
             @for Limit { what, why } in limits {

@@ -1,6 +1,6 @@
 //! The page template and shared elements of the HTML reports.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
 use crate::diagram::{self, Diagram};
@@ -10,7 +10,7 @@ const STYLE: &str = include_str!("style.css");
 /// Every generated page contains this text, which distinguishes it from a user's own `index.html`.
 pub(super) const OURS: &str = "<title>Biglock";
 
-pub(super) fn page(title: &str, body: Markup) -> String {
+pub(super) fn page(title: &str, body: Html) -> String {
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -18,7 +18,10 @@ pub(super) fn page(title: &str, body: Markup) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (title) }
-                style { (PreEscaped(STYLE)) (PreEscaped(diagram::STYLE)) }
+                style {
+                    (Html::from_already_escaped_const(STYLE))
+                    (Html::from_already_escaped_const(diagram::STYLE))
+                }
             }
             body { main { h1 { (title) } (body) } }
         }
@@ -26,7 +29,7 @@ pub(super) fn page(title: &str, body: Markup) -> String {
     page.into_string() + "\n"
 }
 
-pub(super) fn linked(names: &[&str]) -> Markup {
+pub(super) fn linked(names: &[&str]) -> Html {
     html! {
         @for (nth, name) in names.iter().enumerate() {
             @if nth > 0 { ", " }
@@ -36,7 +39,7 @@ pub(super) fn linked(names: &[&str]) -> Markup {
 }
 
 /// Renders a diagram as SVG with a collapsible text version, or just the text if there is no SVG.
-pub(super) fn shown(name: &str, drawing: Option<&Diagram>, text: Option<&str>) -> Markup {
+pub(super) fn shown(name: &str, drawing: Option<&Diagram>, text: Option<&str>) -> Html {
     html! {
         @if let Some(drawing) = drawing {
             figure.wide[drawing.is_wide()] {
@@ -52,13 +55,13 @@ pub(super) fn shown(name: &str, drawing: Option<&Diagram>, text: Option<&str>) -
     }
 }
 
-pub(super) fn plain(text: &str) -> Markup {
+pub(super) fn plain(text: &str) -> Html {
     html! { pre { code { @for line in text.lines() { span { (line) "\n" } } } } }
 }
 
 /// Renders the Markdown of a bug's page. Links become plain text because their targets are not in
 /// the report. HTML is escaped.
-pub(super) fn markdown(text: &str, inline: bool) -> Markup {
+pub(super) fn markdown(text: &str, inline: bool) -> Html {
     let events = Parser::new_ext(text, Options::ENABLE_TABLES).filter_map(|event| match event {
         Event::Start(Tag::Link { .. } | Tag::Image { .. })
         | Event::End(TagEnd::Link | TagEnd::Image) => None,
@@ -68,5 +71,5 @@ pub(super) fn markdown(text: &str, inline: bool) -> Markup {
     });
     let mut out = String::new();
     pulldown_cmark::html::push_html(&mut out, events);
-    PreEscaped(out)
+    Html::from_already_escaped(out)
 }

@@ -1,7 +1,7 @@
 //! Lists the planted bugs in the HTML report of a model-checking run. Such a run plants no bugs, so
 //! the descriptions and diagrams come from the pages in `verify/bugs/`.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::elements::{markdown, shown};
 use super::scope::Scope;
@@ -16,7 +16,7 @@ pub(super) fn drawing(bug: &Bug) -> Option<&Diagram> {
 }
 
 /// Renders the "Planted bugs" section, or nothing if `scope` has no bugs.
-pub(super) fn all(rows: &[ModelRow], scope: &Scope) -> Markup {
+pub(super) fn all(rows: &[ModelRow], scope: &Scope) -> Html {
     let drawn = scope.bugs.iter().filter(|bug| drawing(bug).is_some());
     let drawn = drawn.count();
     html! {
@@ -37,7 +37,7 @@ pub(super) fn all(rows: &[ModelRow], scope: &Scope) -> Markup {
     }
 }
 
-fn article(bug: &Bug, rows: &[ModelRow]) -> Markup {
+fn article(bug: &Bug, rows: &[ModelRow]) -> Html {
     let others = bug.also.iter().map(|(check, says)| (check, &says[..]));
     let found_by = html! {
         dt { "found by" } dd { (found(&bug.check, &bug.says, rows)) }
@@ -56,10 +56,10 @@ pub(super) fn entry(
     bug: &Bug,
     [id, name]: [&str; 2],
     open: bool,
-    short: Markup,
-    found_by: Markup,
-    (happens, wide): (Markup, bool),
-) -> Markup {
+    short: Html,
+    found_by: Html,
+    (happens, wide): (Html, bool),
+) -> Html {
     html! {
         details.bug id=(id) open=[open.then_some("open")] {
             summary {
@@ -85,7 +85,7 @@ pub(super) fn entry(
     }
 }
 
-fn changed(diff: &str) -> Markup {
+fn changed(diff: &str) -> Html {
     let class = |line: &str| match line.as_bytes().first() {
         _ if line.starts_with("+++") || line.starts_with("---") => "place",
         Some(b'@') => "place",
@@ -99,7 +99,7 @@ fn changed(diff: &str) -> Markup {
 }
 
 /// Renders the name and kind of a check that finds a bug, with the expected failure message.
-fn found(check: &Check, says: &str, rows: &[ModelRow]) -> Markup {
+fn found(check: &Check, says: &str, rows: &[ModelRow]) -> Html {
     let name = check.to_string();
     html! {
         @if rows.iter().any(|row| row.name == name) { a href={ "#" (name) } { code { (name) } } } @else { code { (name) } }
@@ -108,7 +108,7 @@ fn found(check: &Check, says: &str, rows: &[ModelRow]) -> Markup {
 }
 
 /// The saved diagram of the bug, or the command that draws it.
-pub(super) fn happens(id: &str, bug: &Bug) -> Markup {
+pub(super) fn happens(id: &str, bug: &Bug) -> Html {
     let Some(picture) = &bug.picture else {
         let command = format!("cargo verify bugs {} --exact --show", bug.id);
         return html! { p { code { (command) } " plants the bug and shows how the check fails." } };
@@ -133,7 +133,7 @@ pub(super) fn by(level: &str) -> &'static str {
 }
 
 /// Renders a list of bug IDs. Each ID links to the bug's entry if the report includes that bug.
-pub(super) fn named(names: &[String], scope: &Scope) -> Markup {
+pub(super) fn named(names: &[String], scope: &Scope) -> Html {
     html! {
         @for (nth, name) in names.iter().enumerate() {
             @if nth > 0 { ", " }

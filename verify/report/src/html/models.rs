@@ -1,6 +1,6 @@
 //! Renders the HTML report of a model-checking run.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::elements::{linked, page, plain, shown};
 use super::scope::{Scope, not_run};
@@ -111,7 +111,7 @@ fn what_runs(models: &[&ModelRow]) -> &'static str {
 }
 
 /// The first paragraph. Failures and incomplete searches come first.
-fn lead(rows: &[ModelRow], models: &[&ModelRow], explored: &[&ModelRow], scope: &Scope) -> Markup {
+fn lead(rows: &[ModelRow], models: &[&ModelRow], explored: &[&ModelRow], scope: &Scope) -> Html {
     let names = |wanted: &dyn Fn(&ModelRow) -> bool| -> Vec<&str> {
         let rows = rows.iter().filter(|row| wanted(row));
         rows.map(|row| &row.name[..]).collect()
@@ -153,7 +153,7 @@ fn lead(rows: &[ModelRow], models: &[&ModelRow], explored: &[&ModelRow], scope: 
 }
 
 /// An expected failure, with its diagram.
-fn was_found(row: &ModelRow) -> Markup {
+fn was_found(row: &ModelRow) -> Html {
     let Some(found) = &row.found else {
         return html! {};
     };
@@ -166,7 +166,7 @@ fn was_found(row: &ModelRow) -> Markup {
     }
 }
 
-fn failure(row: &ModelRow) -> Markup {
+fn failure(row: &ModelRow) -> Html {
     let Some(failure) = &row.failure else {
         return html! {};
     };
@@ -181,7 +181,7 @@ fn failure(row: &ModelRow) -> Markup {
     }
 }
 
-fn model_table(rows: &[&ModelRow]) -> Markup {
+fn model_table(rows: &[&ModelRow]) -> Html {
     let threads = matches!(rows[0].searched, Searched::Executions { .. });
     let (sizes, unit) = if threads {
         ("threads", "executions")
@@ -200,7 +200,7 @@ fn model_table(rows: &[&ModelRow]) -> Markup {
     }
 }
 
-fn model_row(row: &ModelRow, sizes: &str, unit: &str) -> Markup {
+fn model_row(row: &ModelRow, sizes: &str, unit: &str) -> Html {
     let many = row.sizes.split(' ').next().unwrap_or_default();
     let bounds: Vec<String> = row.bounds.iter().map(|(k, n)| format!("{k} {n}")).collect();
     html! {
@@ -231,7 +231,7 @@ fn model_row(row: &ModelRow, sizes: &str, unit: &str) -> Markup {
     }
 }
 
-fn verdict(row: &ModelRow) -> Markup {
+fn verdict(row: &ModelRow) -> Html {
     html! {
         @match (row.passed(), row.exhausted) {
             (true, true) if row.has_limits() => span { (Extent::of(row).label()) },

@@ -1,6 +1,6 @@
 //! Renders the HTML report of `cargo verify bugs`, which shows whether each planted bug was found.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::elements::{linked, page as whole, shown};
 use super::known_bugs::{self, entry};
@@ -55,7 +55,7 @@ pub(super) fn page(bugs: &[Bug], rows: &[BugRow], scope: &Scope) -> String {
     whole("Biglock: planted bugs", body)
 }
 
-fn article(id: &str, row: &BugRow, bug: &Bug, open: bool) -> Markup {
+fn article(id: &str, row: &BugRow, bug: &Bug, open: bool) -> Html {
     let how_it_went = html! {
         @if row.found { span.good { "found" } } @else { span.wrong { "missed" } }
         ", " (how(row))

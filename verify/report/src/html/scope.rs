@@ -1,6 +1,6 @@
 //! Describes which checks a run included and which it left out, for the HTML report.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::catalogue::Bug;
 use crate::output::words::many;
@@ -31,7 +31,7 @@ pub struct Scope {
     pub caveat: String,
 }
 
-pub(super) fn not_run(scope: &Scope) -> Markup {
+pub(super) fn not_run(scope: &Scope) -> Html {
     html! {
         "Not run: "
         @match &scope.filter {
