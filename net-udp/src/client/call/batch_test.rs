@@ -23,8 +23,8 @@ use crate::fragment::Source;
 const EMPTY_BATCH: u32 = u32::MAX;
 const CONTROL: u32 = u32::MAX - 2;
 
-/// The highest request number of a call.
-pub(super) const MAX_CALL_NUMBER: u32 = u32::MAX - 4;
+/// The highest request number that the test leaves to other requests.
+pub(super) const MAX_FREE_NUMBER: u32 = u32::MAX - 4;
 
 /// A lane's tests. Their replies may arrive during a later call.
 #[derive(Default)]

@@ -36,6 +36,13 @@ const MAX_MEMBERS_INTERVAL: Duration = Duration::from_secs(30);
 /// so a reply to a background request is never mistaken for the reply to a call.
 const BACKGROUND_XID: u64 = 0;
 
+/// The request number of a listener. It differs from `BACKGROUND_XID`, because a node would take
+/// the request for a duplicate while a member list refresh of the same lane is pending.
+const LISTEN_NUMBER: u32 = batch_test::MAX_FREE_NUMBER;
+
+/// The highest request number of a call.
+const MAX_CALL_NUMBER: u32 = LISTEN_NUMBER - 2;
+
 /// The memory limit for partly reassembled replies, in bytes. It allows for several replies,
 /// because a node may fail partway through sending one.
 const MAX_INCOMPLETE: usize = 4 * MAX_CONTENT;
@@ -203,7 +210,7 @@ impl ClientState {
     /// Assigns the next request number to a new request, and encodes it. Cancels any unfinished
     /// upload of the previous request.
     pub(crate) fn next_request(&mut self, ask: AnyAsk) -> Request {
-        self.number = self.number % batch_test::MAX_CALL_NUMBER + 1;
+        self.number = self.number % MAX_CALL_NUMBER + 1;
         self.upload.cancel();
         self.recipients.clear();
         self.encode(ask)
@@ -275,17 +282,17 @@ impl ClientState {
 
     /// Asks the node at `to` to send the notices for `listener` to this lane.
     pub(crate) fn ask_for_notices(&mut self, listener: u64, to: SocketAddr) {
-        self.send_in_background(AnyAsk::Listen { listener }, to);
+        self.send_in_background(AnyAsk::Listen { listener }, LISTEN_NUMBER.into(), to);
     }
 
-    fn send_in_background(&mut self, ask: AnyAsk, to: SocketAddr) {
-        let (client, xid) = (self.id, self.binding.tag().write(BACKGROUND_XID));
+    fn send_in_background(&mut self, ask: AnyAsk, number: u64, to: SocketAddr) {
+        let (client, xid) = (self.id, self.binding.tag().write(number));
         (self.outbox).push_request(to, &ClientRequest { client, xid, ask });
     }
 
-    /// Whether `reply` answers a background request of this lane.
-    pub(crate) fn is_background(&self, reply: &ClientReply) -> bool {
-        reply.client == self.id && reply.xid as u32 == BACKGROUND_XID as u32
+    /// Whether `reply` answers [`ask_for_notices`](Self::ask_for_notices) on this lane.
+    pub(crate) fn is_notice(&self, reply: &ClientReply) -> bool {
+        reply.client == self.id && reply.xid as u32 == LISTEN_NUMBER
     }
 
     /// Whether the client has ever requested the member list, which it first does after its first
@@ -306,7 +313,7 @@ impl ClientState {
         if request.ask != AnyAsk::Members
             && let Some(to) = self.servers.address(node)
         {
-            self.send_in_background(AnyAsk::Members, to);
+            self.send_in_background(AnyAsk::Members, BACKGROUND_XID, to);
         }
     }
 

@@ -72,9 +72,7 @@ impl Lane {
         let datagram = self.io.receive_one(WAIT)?;
         let (_, reply) = codec::decode_client_reply(datagram, self.state.config.cluster).ok()?;
         match &reply.outcome {
-            Outcome::Value(notice) if self.state.is_background(&reply) => {
-                bounded::decode(notice).ok()
-            }
+            Outcome::Value(notice) if self.state.is_notice(&reply) => bounded::decode(notice).ok(),
             _ => None,
         }
     }

@@ -39,6 +39,9 @@ pub struct Traffic {
     /// The client and the number of each latest request of these kinds.
     latest_poll: (u64, u32),
     latest_read: (u64, u32),
+    latest_listen: (u64, u32),
+    /// All requests for the members, which a slow node could still be working on.
+    member_requests: Vec<(u64, u32)>,
 }
 
 #[derive(Default)]
@@ -105,7 +108,8 @@ impl Tap {
             drop(self.changed.wait_while(traffic, |it| it.holds_replies));
         } else if id == traffic.latest_read {
             traffic.read_answers += 1;
-        } else if let (0, Ok(Notice::Changed(queries))) = (id.1, biglock::codec::decode(value))
+        } else if id == traffic.latest_listen
+            && let Ok(Notice::Changed(queries)) = biglock::codec::decode(value)
             && !queries.is_empty()
         {
             traffic.notices += 1;
@@ -130,6 +134,10 @@ impl Tap {
             AnyAsk::Watches { polls, .. } => {
                 (traffic.polls, traffic.latest_poll) = (traffic.polls + polls.len(), id);
             }
+            AnyAsk::Members => traffic.member_requests.push(id),
+            // A node ignores a request while one with the same ID is pending.
+            AnyAsk::Listen { .. } if traffic.member_requests.contains(&id) => return false,
+            AnyAsk::Listen { .. } => traffic.latest_listen = id,
             AnyAsk::Read(_) => (traffic.reads, traffic.latest_read) = (traffic.reads + 1, id),
             _ => {}
         }
