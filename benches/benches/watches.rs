@@ -23,8 +23,12 @@ use tempfile::TempDir;
 
 const IDLE_WATCHES: usize = 10_000;
 
-/// The length of a throughput sample. It is a multiple of the interval between a watch's polls.
-const SAMPLE: Duration = Duration::from_secs(2);
+/// The length of a throughput sample. Each watch polls once in this time.
+const SAMPLE: Duration = Duration::from_secs(1);
+
+/// The number of samples with watches, and also without. On a virtual machine, single samples can
+/// differ by a factor of two.
+const TURNS: usize = 21;
 
 /// The most keys that are written in the latency measurement. A thread waits for each.
 const WRITTEN_KEYS: usize = 100;
@@ -92,12 +96,9 @@ impl Cluster {
             );
         };
         assert_waiting();
-        pause(SAMPLE / 4);
+        pause(SAMPLE / 2);
         let result = measure();
         assert_waiting();
-        drop(waits);
-        // Let the leader forget the watches.
-        pause(Duration::from_secs(if count > 0 { 5 } else { 0 }));
         result
     }
 
@@ -165,9 +166,12 @@ fn main() {
         .into_iter()
         .flat_map(|it| [(it, 1), (it, 64)])
     {
-        let cluster = Cluster::start(store, scratch);
-        let sample = |watches| cluster.with_idle_watches(watches, || cluster.throughput(writers));
-        let turns = (0..sample_count(5)).map(|_| (sample(IDLE_WATCHES), sample(0)));
+        // Each measurement gets a new cluster, because a leader remembers watches for a while.
+        let sample = |watches| {
+            let cluster = Cluster::start(store, scratch);
+            cluster.with_idle_watches(watches, || cluster.throughput(writers))
+        };
+        let turns = (0..sample_count(TURNS)).map(|_| (sample(IDLE_WATCHES), sample(0)));
         let turns = Turns::of(turns).expect("a turn");
         let [without, with] = [turns.reference, turns.measured].map(|rate| number(rate, 0));
         let label = format!("{store}, {writers} writing");
@@ -180,8 +184,8 @@ fn main() {
     let table = Table::new("watches", 22).numbers(["median", "p99"], 13);
     println!("\nFROM A WRITE'S REPLY TO ITS WATCHER'S ANSWER, at the leader; milliseconds");
     println!("{}", table.heading());
-    let cluster = Cluster::start(Store::Durable, scratch);
     for watches in [1, 100, 1000, IDLE_WATCHES] {
+        let cluster = Cluster::start(Store::Durable, scratch);
         let keys = watches.min(WRITTEN_KEYS);
         let delays = cluster.with_idle_watches(watches - keys, || cluster.delays(keys, 300));
         let cells = [median(&delays), p99(&delays)].map(millis);

@@ -7,7 +7,8 @@
 //!
 //! A pass delays commands. It therefore works in short slices, and rests nine times as long as it
 //! has worked. Passes thus take at most a tenth of the apply thread, but with many distinct queries
-//! a notice comes later. The polls are ordinary reads, and are not part of that tenth.
+//! a notice comes later. The polls are ordinary reads, and are not part of that tenth. While the
+//! passes find no change, they rest longer, so that idle watches cost the writers only half of it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,9 +25,10 @@ use crate::codec::{QueryId, SAFE_DATAGRAM, WatchPoll};
 use crate::link::Link;
 use crate::locked_state::watches::{MAX_QUERY_BYTES, MAX_WATCHES, Recipient};
 
-/// After this time, a slice starts no further query and sends no further notice.
+/// After this time, a slice starts no further query, and sends at most one more notice.
 const SLICE: Duration = Duration::from_millis(1);
 const REST_PER_WORK: u32 = 9;
+const IDLE_REST_PER_WORK: u32 = 19;
 
 /// A slice can seem very long because the process was paused. That must not stop the notices.
 const MAX_REST: Duration = Duration::from_secs(3);
@@ -83,6 +85,7 @@ pub(super) fn answer_polls(
             checked: inbox.node().applied_index(outside),
             inbox,
             rest_end: Time::ZERO,
+            are_idle: false,
             current: None,
         };
         passes.await_entries(outside);
@@ -118,6 +121,8 @@ struct Passes {
     /// The applied index when the latest pass began. Any later entry needs another pass.
     checked: u64,
     rest_end: Time,
+    /// Whether no change has been found since the start of the latest complete pass.
+    are_idle: bool,
     current: Option<Pass>,
 }
 
@@ -126,6 +131,7 @@ struct Pass {
     /// The query that ran last, and whether no other follows it.
     last: Option<Bytes>,
     has_run_all: bool,
+    has_found_change: bool,
     unsent: VecDeque<(Recipient, Notice)>,
 }
 
@@ -164,6 +170,13 @@ impl Passes {
             Pass::default()
         });
         while !pass.is_done() && self.now() < begun + SLICE {
+            if pass.unsent.is_empty()
+                && let Err(NoWatches) = self.run_queries(outside, &mut pass, begun + SLICE)
+            {
+                return;
+            }
+            // The first notice leaves even if the slice is over. After an expensive query, it would
+            // otherwise wait for a long rest.
             if let Some((recipient, notice)) = pass.unsent.pop_front() {
                 self.send(outside, recipient, &notice);
                 // A notified client often answers with a command, as when a lock changes hands. The
@@ -171,15 +184,20 @@ impl Passes {
                 if pass.unsent.is_empty() {
                     break;
                 }
-            } else if let Err(NoWatches) = self.run_queries(outside, &mut pass, begun + SLICE) {
-                return;
             }
         }
         // A manual clock may stand still, and then a rest would never end.
         let wake_up = WAKE_UP * u32::from(!clock(&self.inbox).is_manual());
         let now = self.now();
-        self.rest_end = now + MAX_REST.min((now.since(begun) + wake_up) * REST_PER_WORK);
+        self.are_idle &= !pass.has_found_change;
+        let rest_per_work = if self.are_idle {
+            IDLE_REST_PER_WORK
+        } else {
+            REST_PER_WORK
+        };
+        self.rest_end = now + MAX_REST.min((now.since(begun) + wake_up) * rest_per_work);
         if pass.is_done() {
+            self.are_idle = !pass.has_found_change;
             self.await_entries(outside);
         } else {
             self.current = Some(pass);
@@ -215,6 +233,7 @@ impl Passes {
         }
         pass.has_run_all = is_last && next.len() == 0;
         if !changed.is_empty() {
+            pass.has_found_change = true;
             let notices = (self.link).enter(outside, "forget changed watches", |state| {
                 state.watches.take(&changed)
             });

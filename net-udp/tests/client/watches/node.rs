@@ -157,6 +157,18 @@ impl Leader {
         (Leader { node, reader }, Watcher::of(&transport))
     }
 
+    /// From now on, each query takes a millisecond.
+    fn slow_down_queries(&self) {
+        let node = Arc::downgrade(&self.node);
+        let pass_time = move || {
+            let node = node.upgrade().unwrap();
+            let monitor = node.internals().monitor();
+            let later = monitor.clock().now() + Duration::from_millis(1);
+            monitor.tick(&mut Outside::claim("time"), later);
+        };
+        assert!(self.reader.slows.set(Box::new(pass_time)).is_ok());
+    }
+
     /// Sets a key. Returns the number of queries that the node then runs.
     fn put(&self, key: &str, value: &'static str) -> usize {
         settle(&self.node);
@@ -203,14 +215,7 @@ fn a_pass_runs_equal_queries_once_and_ends_with_their_watches() {
 fn a_pass_rests_nine_times_as_long_as_it_has_worked_and_holds_up_no_command() {
     let (leader, mut watcher) = Leader::start();
     watcher.watch(&["a", "b"]);
-    let node = Arc::downgrade(&leader.node);
-    let pass_time = move || {
-        let node = node.upgrade().unwrap();
-        let monitor = node.internals().monitor();
-        let later = monitor.clock().now() + Duration::from_millis(1);
-        monitor.tick(&mut Outside::claim("time"), later);
-    };
-    assert!(leader.reader.slows.set(Box::new(pass_time)).is_ok());
+    leader.slow_down_queries();
     assert_eq!(leader.put("b", "1"), 1);
     // This entry comes after the pass has run the query, so it needs another pass.
     assert_eq!(leader.put("a", "1"), 0);
@@ -220,6 +225,30 @@ fn a_pass_rests_nine_times_as_long_as_it_has_worked_and_holds_up_no_command() {
     }
     tick(&leader.node, Leader::ELECTED + 30);
     assert_eq!(watcher.notices().0, ids(&["b", "a"]));
+}
+
+#[test]
+fn passes_rest_longer_from_one_that_finds_nothing_until_the_next_change() {
+    let (leader, mut watcher) = Leader::start();
+    watcher.watch(&["a", "b"]);
+    assert_eq!(leader.put("other", "1"), 2);
+    leader.slow_down_queries();
+    assert_eq!(leader.put("other", "2"), 1);
+    // The second query finds this change. Its entry also needs another pass.
+    assert_eq!(leader.put("b", "1"), 0);
+    for (millis, queries) in [(19, 0), (20, 1), (29, 0), (30, 1)] {
+        tick(&leader.node, Leader::ELECTED + millis);
+        assert_eq!(leader.take_queries(), queries, "after {millis} ms");
+    }
+}
+
+#[test]
+fn the_notice_about_a_slow_query_does_not_wait_for_the_rest() {
+    let (leader, mut watcher) = Leader::start();
+    watcher.watch(&["a"]);
+    leader.slow_down_queries();
+    leader.put("a", "1");
+    assert_eq!(watcher.notices().0, ids(&["a"]));
 }
 
 #[test]
