@@ -8,7 +8,8 @@
 //! |---|---|
 //! | a field was not written, and the decoded value has it | `skip_serializing_if` |
 //! | a variant is lost, but survives if the decoder gets its name | a skipped variant before it |
-//! | a second round trip changes the value again | either of these |
+//! | a variant is lost, and the decoder accepts its name without knowing it | `#[serde(other)]` |
+//! | a second round trip changes the value again | any of these |
 
 use std::collections::BTreeMap;
 
@@ -75,8 +76,8 @@ impl Encoded {
         if let Some(name) = written.shortened_tuple(&read) {
             return misread(format!("a field of `{name}` is skipped"));
         }
-        if let Some(Variant { of, name, .. }) = written.shifted_variant::<T>(&read, self.plain()) {
-            return misread(format!("`{of}::{name}` follows a skipped variant"));
+        if let Some(why) = written.misread_variant::<T>(&read, self.plain()) {
+            return misread(why);
         }
         if decode(&again).ok().and_then(|again| checksum(&again)) != Some(sum) {
             return Err("it decodes as another value, as after a skipped variant".into());
@@ -132,9 +133,9 @@ impl Outline {
         })
     }
 
-    /// A variant that `read` lacks only because its index means another variant to the decoder. A
-    /// type that normalises a variant does so whether it gets the index or the name.
-    fn shifted_variant<T>(&self, read: &Outline, plain: &[u8]) -> Option<Variant>
+    /// Describes a variant that `read` lacks because the decoder takes it for another one. A type
+    /// that merely normalises a variant knows its name, and normalises it if it gets that name too.
+    fn misread_variant<T>(&self, read: &Outline, plain: &[u8]) -> Option<String>
     where
         T: Serialize + DeserializeOwned,
     {
@@ -145,8 +146,17 @@ impl Outline {
         let names = Some(BTreeMap::from_iter(names)).filter(|names| !names.is_empty())?;
         // A hand-written `Deserialize` may panic, because the codec never passes it a name.
         let by_names = catch_panic(|| decode_by_names::<T>(plain, names)).ok()?;
-        let by_names = Outline::of(&by_names.ok()?);
-        let (_, variant) = lost.find(|(key, _)| by_names.variants.contains_key(key))?;
-        Some(*variant)
+        let (by_names, unknown) = by_names.ok()?;
+        let by_names = Outline::of(&by_names);
+        lost.find_map(|(key @ (_, index), Variant { of, name, ordinal })| {
+            let why = if by_names.variants.contains_key(key) {
+                "follows a skipped variant"
+            } else if unknown.contains(&(*ordinal, *index)) {
+                "is unknown to its decoder, and becomes the `#[serde(other)]` variant"
+            } else {
+                return None;
+            };
+            Some(format!("`{of}::{name}` {why}"))
+        })
     }
 }
