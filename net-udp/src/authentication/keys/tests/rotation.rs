@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Barrier;
 
 use biglock::kv::KvStore;
-use biglock::{Config, MemoryStorage, Node, NodeId};
+use biglock::{Config, LocalNetwork, MemoryStorage, Node, NodeId, Outside};
 use tempfile::{NamedTempFile, TempPath};
 
 use super::*;
+use crate::client::status_query::Query;
 use crate::{ClientConfig, KvClient, UdpConfig, UdpTransport, query_status_with_keys};
 
 const OLD: &str = "0123456789abcdef0123456789abcdef";
@@ -146,19 +148,28 @@ fn clients_skip_a_reload_while_one_runs_and_pause_after_its_end() {
 fn a_slow_reload_does_not_use_up_the_timeout_of_a_query() {
     let (_running, servers) = start(&[KeyFile::new()]);
     let KeyFile { path: _path, keys } = KeyFile::new();
-    let timeout = Duration::from_millis(200);
-    let query = || query_status_with_keys(servers[&NodeId(1)], 1, timeout, Some(&keys));
-    // On a busy machine, the node may miss such a short timeout.
-    let has_succeeded = (0..50).any(|_| {
-        std::thread::scope(|scope| {
-            // The lock delays the reload like a slow file.
-            let held = keys.current();
-            let query = scope.spawn(query);
-            #[allow(clippy::disallowed_methods, reason = "a query has a real clock")]
-            std::thread::sleep(2 * timeout);
-            drop(held);
-            query.join().unwrap().is_ok()
-        })
+    let mut query = Query::new(servers[&NodeId(1)], 1, TIMEOUT, Some(&keys));
+    query.clock = Clock::manual();
+    // Only a monitor can advance a manual clock, so borrow that of a node.
+    let mut config = Config::new(1, [1]);
+    config.clock = query.clock.clone();
+    let transport = LocalNetwork::new().transport(1);
+    let node = Node::start(config, MemoryStorage::new(), transport, ()).unwrap();
+    let time = node.internals().monitor();
+    let has_begun = Barrier::new(2);
+    std::thread::scope(|scope| {
+        // The lock delays the reload like a slow file, while the timeout passes again and again.
+        let held = keys.current();
+        let details = scope.spawn(|| {
+            has_begun.wait();
+            query.details()
+        });
+        has_begun.wait();
+        for _ in 0..1000 {
+            time.tick(&mut Outside::claim("time"), query.clock.now() + TIMEOUT);
+            std::thread::yield_now();
+        }
+        drop(held);
+        details.join().unwrap().unwrap();
     });
-    assert!(has_succeeded);
 }
