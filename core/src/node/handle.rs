@@ -31,8 +31,8 @@ use crate::lock::sync::{JoinHandle, JoinHandles};
 
 /// A running node of a cluster.
 ///
-/// All methods can be called from any thread. Blocking methods have an async counterpart whose name
-/// ends in `_async`. Dropping the handle shuts the node down.
+/// All methods can be called from any thread. Most blocking methods have an async counterpart whose
+/// name ends in `_async`. Dropping the handle shuts the node down.
 pub struct Node {
     shared: Arc<NodeThreads>,
     /// The node's threads that have not been joined yet. The mutex is only held to add or remove a

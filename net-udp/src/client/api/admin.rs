@@ -48,9 +48,9 @@ impl Client {
     /// Transfers leadership to node `to`, and returns once it is the leader. If another node
     /// becomes the leader first, the client retries the request there.
     ///
-    /// A target that campaigns deposes the leader even if it cannot win. The client therefore gives
-    /// up after the second leader has lost its term, with [`Refused::NotTransferred`]. It can miss
-    /// a term if datagrams are lost or late, but no node gives up more than two terms for one call.
+    /// Each attempt can depose a leader, even if the target cannot win. The client therefore gives
+    /// up with [`Refused::NotTransferred`] once it has seen two leaders deposed. If datagrams are
+    /// lost or late, it may miss one, but no node is deposed more than twice for one call.
     ///
     /// # Errors
     /// If the node is not a voter, does not reply, lags far behind, or does not become the leader

@@ -25,10 +25,10 @@ impl Client {
     /// made the change and a retry then been refused. To detect this, the client checks the list of
     /// [members](Client::members) after a refusal.
     ///
-    /// A leader does not run a late duplicate of a request that it has answered. Another leader, or
-    /// one that has restarted since, cannot recognize it. With [keys](crate::Keys), such a node
-    /// still refuses a duplicated datagram, but not an earlier attempt that the network has held
-    /// back for up to two minutes.
+    /// The network can deliver a request late or twice. The leader that answered the request
+    /// recognizes the duplicate, but a new or restarted leader may run the change again. With
+    /// [keys](crate::Keys), this can happen only to an earlier attempt that the network has
+    /// delayed, by at most two minutes.
     ///
     /// [`Change::Promote`] waits for the learner to catch up, for up to half of the
     /// [timeout](crate::ClientConfig::timeout). A change that would make the cluster unavailable is

@@ -42,8 +42,8 @@ use crate::client::threads::{ManualThreads, Work};
 ///
 /// A cluster on `MemoryStorage` has no identity, and so does not enforce the binding. If such a
 /// cluster starts afresh, an earlier client can use the session ID of a new client, so a call of
-/// either may find its session expired. Nor is a client bound while its cluster has not yet
-/// registered an identity. It then uses any cluster with the right number and keys.
+/// either may find its session expired. A new cluster also needs a moment to register its identity.
+/// Until then, the client is not bound, and accepts any cluster with the right number and keys.
 ///
 /// ```no_run
 /// use biglock::NodeId;
@@ -66,9 +66,10 @@ use crate::client::threads::{ManualThreads, Work};
 /// threads and opens sockets as needed. Calls that run at the same time have no order, and a batch
 /// is not atomic.
 ///
-/// Under overload, a queued call fails [unsent](crate::LastResponse::NotSent) if it has too little
-/// time left: 1 % of its timeout, or up to half of it while late calls keep timing out. An async
-/// call fails at once if the queue already takes 256 MiB, counting 1 KiB for each call.
+/// Under overload, the client does not send a queued call that would probably time out, but fails
+/// it with [`NotSent`](crate::LastResponse::NotSent). A call normally needs 1 % of its timeout
+/// left. While calls keep timing out, that share rises to as much as half. An async call fails at
+/// once if the queue already takes 256 MiB, counting 1 KiB for each call.
 ///
 /// Call [`close`](Client::close) before the program exits, to wait for calls that nobody awaits.
 /// If the last clone is dropped instead, these calls finish in the background. One datagram then
@@ -76,8 +77,9 @@ use crate::client::threads::{ManualThreads, Work};
 ///
 /// # Limits
 ///
-/// After a command has failed but may still run, new commands wait for the commands that were sent
-/// before it or with it. That can take a while if one of them is very large.
+/// A command that has timed out may still run. To keep it from running after a later command, the
+/// client holds back new commands until all those that were sent before it, or in the same batch,
+/// have finished. That can take a while if one of them is very large.
 ///
 /// A new client with a single address times out if that node is down or busy. Its read also waits
 /// if that node is a lagging follower, for example one that is short of CPU time or is loading a
@@ -204,8 +206,9 @@ impl Client {
     /// above 16 MiB.
     ///
     /// # Errors
-    /// If the cluster does not answer for a whole timeout. The calls that are still queued then
-    /// fail without having run, and the session expires later.
+    /// If the cluster does not answer for a whole timeout. The client then gives up the calls that
+    /// are still queued, and the session expires later. `close` does not return the errors of
+    /// single calls, so await a call if you must know whether it has run.
     pub fn close(&self) -> Result<(), ClientError> {
         Mode::block(|mode| self.start_closing(mode))
     }
