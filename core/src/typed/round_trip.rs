@@ -8,7 +8,7 @@
 //! |---|---|
 //! | a field was not written, and the decoded value has it | `skip_serializing_if` |
 //! | a variant is lost, but survives if the decoder gets its name | a skipped variant before it |
-//! | a variant is lost, and the decoder accepts its name without knowing it | `#[serde(other)]` |
+//! | a variant becomes a later one, and the decoder lacks its name and index | `#[serde(other)]` |
 //! | a second round trip changes the value again | any of these |
 
 use std::collections::BTreeMap;
@@ -134,7 +134,7 @@ impl Outline {
     }
 
     /// Describes a variant that `read` lacks because the decoder takes it for another one. A type
-    /// that merely normalises a variant knows its name, and normalises it if it gets that name too.
+    /// that merely normalises a variant does so whether it gets the index or the name.
     fn misread_variant<T>(&self, read: &Outline, plain: &[u8]) -> Option<String>
     where
         T: Serialize + DeserializeOwned,
@@ -148,10 +148,11 @@ impl Outline {
         let by_names = catch_panic(|| decode_by_names::<T>(plain, names)).ok()?;
         let (by_names, unknown) = by_names.ok()?;
         let by_names = Outline::of(&by_names);
-        lost.find_map(|(key @ (_, index), Variant { of, name, ordinal })| {
+        lost.find_map(|(key @ &(path, index), Variant { of, name, ordinal })| {
+            let mut later = read.variants.range((path, index)..=(path, u32::MAX));
             let why = if by_names.variants.contains_key(key) {
                 "follows a skipped variant"
-            } else if unknown.contains(&(*ordinal, *index)) {
+            } else if unknown.contains(&(*ordinal, index)) && later.next().is_some() {
                 "is unknown to its decoder, and becomes the `#[serde(other)]` variant"
             } else {
                 return None;
