@@ -123,7 +123,7 @@ fn the_status_without_an_address_has_one_line_for_each_server() {
 #[test]
 fn the_status_names_each_voter_and_learner_that_has_no_line() {
     let cluster = Cluster::start(2);
-    let _three = cluster.node(3, 2, &["--join"]);
+    let three = cluster.node(3, 2, &["--join"]);
     let mut config = ClientConfig::new(1, []);
     let addresses = cluster.addresses[..2].iter();
     config.addresses = addresses.map(|at| at.parse().expect("valid")).collect();
@@ -142,6 +142,12 @@ fn the_status_names_each_voter_and_learner_that_has_no_line() {
     assert_eq!(notes(1), [false, true, true]);
     assert_eq!(notes(2), [false, false, true]);
     assert_eq!(notes(3), [false; 3]);
+
+    // A member that is down has a line, which says so.
+    drop(three);
+    let ended = run_with((&cluster.servers(3), ""), &["status", TIMEOUT]);
+    ended.exited_with(6, &[&cluster.addresses[2]]);
+    assert!(!ended.stderr.contains("is a member"), "{ended:?}");
 }
 
 #[test]

@@ -32,26 +32,27 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     } else {
         table(&all)
     })?;
-    note_missing_members(&all);
+    let mut shown = Vec::new();
     for (address, answers) in all {
-        answers.with_context(|| format!("cannot show {address}"))?;
+        shown.push(answers.with_context(|| format!("cannot show {address}"))?);
     }
+    note_missing_members(&shown);
     Ok(ExitCode::SUCCESS)
 }
 
 /// An entry yields one answer even if it leads to several nodes, and the list may be outdated. A
 /// check of all nodes, as in a key rotation, would then miss some.
-fn note_missing_members(all: &[Queried]) {
+fn note_missing_members(all: &[Answers]) {
     let (mut members, mut shown) = (BTreeSet::new(), BTreeSet::new());
-    for answers in all.iter().filter_map(|(_, answers)| answers.as_ref().ok()) {
+    for answers in all {
         let status = &answers.report.status;
         members.extend(status.members.union(&status.learners));
         shown.insert(&status.id);
     }
     for id in members.difference(&shown) {
         note(format_args!(
-            "{id} is a member, but its status is missing: check that it runs, and that it has its \
-             own entry in the list of servers"
+            "{id} is a member, but its status is missing: give it its own entry in the list of \
+             servers"
         ));
     }
 }
