@@ -21,7 +21,7 @@ const PUBLISH_NAMES: &str = "a node's name must resolve before the node is ready
 
 /// Check that a node is a working member, for a readiness probe or a rolling restart
 ///
-/// Exits with 0 only if the node is an accepted member, has applied everything that was committed
+/// Exits with 0 only if the node is a voter or a learner, has applied everything that was committed
 /// when the command began, and has no damaged or lost files. Otherwise prints the reason. A node is
 /// not ready while its cluster has no leader, so never restart a node because this check fails.
 #[derive(Debug, clap::Args)]

@@ -40,7 +40,8 @@ const BACKGROUND_XID: u64 = 0;
 /// the request for a duplicate while a member list refresh of the same lane is pending.
 const LISTEN_NUMBER: u32 = batch_test::MAX_FREE_NUMBER;
 
-/// The highest request number of a call.
+/// The highest request number of a call. It leaves a gap, because an overloaded node drops a
+/// request when the one with the next number arrives.
 const MAX_CALL_NUMBER: u32 = LISTEN_NUMBER - 2;
 
 /// The memory limit for partly reassembled replies, in bytes. It allows for several replies,

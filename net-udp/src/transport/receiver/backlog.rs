@@ -102,8 +102,8 @@ impl Backlog {
         let id @ (client, xid) = arrival.id();
         // A request with a cluster tag comes from this crate's `Client`. Under this client ID, it
         // is no longer waiting for its previous request, so drop that request and any leader query
-        // about it. Requests are numbered from 1; number 0 is for background requests, which must
-        // stay.
+        // about it. Calls are numbered from 1. Background requests must stay, so they have the
+        // number 0, or a high number whose successor is unused.
         if arrival.is_tagged() && xid as u32 > 1 {
             self.remove((client, xid - 1));
             self.remove((client, leader_query::xid(xid - 1)));
