@@ -37,6 +37,7 @@ fn a_directory_with_data_or_its_remains_is_not_created_again() {
     assert!(refusal(folder.path(), 1).contains("is missing, but"));
 }
 
+#[cfg(target_os = "linux")]
 fn copy_files(from: &Path, to: &Path) {
     for file in fs::read_dir(from).unwrap().map(Result::unwrap) {
         fs::write(to.join(file.file_name()), fs::read(file.path()).unwrap()).unwrap();
@@ -45,6 +46,7 @@ fn copy_files(from: &Path, to: &Path) {
 
 /// Waits until a new file gets a later birth time than the existing ones, because the file system's
 /// clock is coarse. Returns false if the file system keeps no birth times.
+#[cfg(target_os = "linux")]
 fn pass_a_tick() -> bool {
     let birth = || {
         tempfile::tempfile()

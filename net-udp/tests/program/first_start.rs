@@ -2,9 +2,7 @@
 
 use std::fs;
 
-use biglock_launcher::Signal;
-
-use crate::cluster::{Cluster, PATIENT};
+use crate::cluster::Cluster;
 use crate::process::{Ended, Program, run, until};
 
 fn init(cluster: &Cluster, peers: &str, more: &[&str]) -> Ended {
@@ -97,6 +95,10 @@ fn a_founder_names_the_member_that_holds_it_back() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_copy_beside_a_dead_member_waits_until_it_is_confirmed() {
+    use biglock_launcher::Signal;
+
+    use crate::cluster::PATIENT;
+
     let mut cluster = Cluster::start(3);
     cluster.run(&["put", "key", "value"]).succeeded();
     cluster.nodes.pop();
