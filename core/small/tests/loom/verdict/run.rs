@@ -1,7 +1,7 @@
 //! Runs tests on several threads, and takes their results in the order of the list.
 
-use std::cell::RefCell;
-use std::panic::{self, AssertUnwindSafe};
+use std::cell::{Cell, RefCell};
+use std::panic;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Once, OnceLock};
 use std::thread;
@@ -17,7 +17,9 @@ use crate::search::{Depth, Progress, Search};
 const PATIENCE: usize = 20;
 
 thread_local! {
-    /// Further panics follow the first one while loom unwinds.
+    /// The job whose model this thread is searching.
+    static SEARCHED: Cell<Option<&'static Job>> = const { Cell::new(None) };
+    /// The panic of a test without a model.
     static FIRST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
@@ -69,7 +71,8 @@ fn start_workers(jobs: &'static [Job], options: &Options) {
         let (next, main) = (next.clone(), thread::current());
         let work = move || {
             while let Some(job) = jobs.get(next.fetch_add(1, Relaxed)) {
-                let result = job.result.get_or_init(|| job.run(budget));
+                let result = job.run(budget);
+                let result = job.result.get_or_init(|| result);
                 main.unpark();
                 if result.is_err() {
                     return;
@@ -81,14 +84,19 @@ fn start_workers(jobs: &'static [Job], options: &Options) {
 }
 
 impl Job {
-    fn run(&self, budget: usize) -> Result<(), String> {
-        let result = match self.test.body {
-            Body::Plain(test) => panic::catch_unwind(test),
-            Body::Model(it) => {
-                panic::catch_unwind(AssertUnwindSafe(|| self.search.run(it, budget)))
+    /// Does not return if a model fails; see [`hold_back_panics`].
+    fn run(&'static self, budget: usize) -> Result<(), String> {
+        match self.test.body {
+            Body::Plain(test) => {
+                panic::catch_unwind(test).map_err(|_| FIRST_PANIC.take().unwrap_or_default())
             }
-        };
-        result.map_err(|_| FIRST_PANIC.take().unwrap_or_default())
+            Body::Model(model) => {
+                SEARCHED.set(Some(self));
+                self.search.run(model, budget);
+                SEARCHED.set(None);
+                Ok(())
+            }
+        }
     }
 
     /// Loom cannot interrupt a thread that loops with the lock, so the main thread watches.
@@ -147,11 +155,21 @@ fn report(test: &Test, result: Result<(), String>, progress: &Progress) -> Optio
 }
 
 /// From now on, other threads keep their first panic for the report, and print none.
+///
+/// A thread whose model has failed stores the result, and then sleeps until the process ends. If it
+/// unwound, the model's other threads would be unwound too, outside loom's scheduler. Their use of
+/// a lock would then panic again, and abort the process before the report.
 fn hold_back_panics() {
-    let (print, main) = (panic::take_hook(), thread::current().id());
+    let (print, main) = (panic::take_hook(), thread::current());
     panic::set_hook(Box::new(move |info| {
-        if thread::current().id() == main {
+        if thread::current().id() == main.id() {
             print(info);
+        } else if let Some(job) = SEARCHED.get() {
+            job.result.get_or_init(|| Err(info.to_string()));
+            main.unpark();
+            loop {
+                thread::park();
+            }
         } else {
             FIRST_PANIC.set(FIRST_PANIC.take().or_else(|| Some(info.to_string())));
         }

@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::mem::ManuallyDrop;
 use std::panic::Location;
 use std::sync::{Arc, Mutex};
 
@@ -207,21 +206,18 @@ fn on_large_stack(body: impl FnOnce() + Send + 'static) {
     thread_local! {
         static IDLE: Cell<Option<Generator<'static, (), ()>>> = const { Cell::new(None) };
     }
-    let inner = match IDLE.take() {
+    let mut inner = match IDLE.take() {
         Some(mut idle) => {
             idle.init_code(body);
             idle
         }
         None => Gn::<()>::new_opt(WORDS, body),
     };
-    // After a failure in another thread, loom unwinds this one. Dropping the suspended generator
-    // would then unwind its stack too, and a destructor that uses loom would abort the process.
-    let mut inner = ManuallyDrop::new(inner);
     inner.resume();
     while !inner.is_done() {
         #[allow(deprecated, reason = "passes on loom's switch to another thread")]
         generator::yield_with(());
         inner.resume();
     }
-    IDLE.set(Some(ManuallyDrop::into_inner(inner)));
+    IDLE.set(Some(inner));
 }
