@@ -11,7 +11,7 @@ use biglock_small_loom::source::Entered;
 use biglock_small_loom::support::{Checker, Event, Model, POLLS, locked};
 use generator::{Generator, Gn};
 
-use crate::trace::Trace;
+use crate::trace::{Item, Trace};
 
 /// More thread switches than an execution has, unless a thread never sleeps. Loom then panics.
 const MAX_BRANCHES: usize = 10_000;
@@ -186,7 +186,10 @@ impl Checker for Search {
     }
 
     fn record(&self, thread: &'static str, event: Event<'_>) {
-        locked(&self.0).trace.record(thread, event);
+        // This runs the protocol's getters. If one panics, the thread never releases its locks.
+        if let Some(item) = Item::of(event) {
+            locked(&self.0).trace.record(thread, item);
+        }
     }
 }
 

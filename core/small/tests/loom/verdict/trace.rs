@@ -14,7 +14,7 @@ const MAX_LINES: usize = 150;
 #[derive(Default)]
 pub(super) struct Trace(Vec<(&'static str, Item)>);
 
-enum Item {
+pub(super) enum Item {
     Section(NodeId, &'static str, Step, Option<View>),
     Sends(Message),
     Receives(Option<Message>),
@@ -24,18 +24,15 @@ enum Item {
     Ends,
 }
 
-impl Trace {
-    pub(super) fn clear(&mut self) {
-        self.0.clear();
-    }
-
-    pub(super) fn record(&mut self, thread: &'static str, event: Event<'_>) {
-        let item = match event {
+impl Item {
+    /// Returns `None` for an event that the trace omits.
+    pub(super) fn of(event: Event<'_>) -> Option<Item> {
+        Some(match event {
             Event::Section {
                 step: Step::Wakes(_),
                 ..
             }
-            | Event::Plain(..) => return,
+            | Event::Plain(..) => return None,
             Event::Section {
                 node,
                 section,
@@ -48,7 +45,16 @@ impl Trace {
             Event::Note(text) => Item::Note(text),
             Event::Stalls => Item::Stalls,
             Event::Ends => Item::Ends,
-        };
+        })
+    }
+}
+
+impl Trace {
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    pub(super) fn record(&mut self, thread: &'static str, item: Item) {
         self.0.push((thread, item));
     }
 
