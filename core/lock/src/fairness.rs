@@ -9,7 +9,8 @@
 //!
 //! A broadcast moves the woken threads into the lock's queue. A fair unlock would then hand the
 //! lock to a thread that has only just begun to wait, and on busy cores it can stay unused for a
-//! time slice. So a critical section that has woken a thread leaves its turn to the next one.
+//! time slice. So a critical section that has woken a thread leaves its turn to the next one. That
+//! one takes the turn even if it has woken a thread too, so broadcasts cannot use up every turn.
 
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ impl Fairness {
     }
 
     /// Whether the critical section that took the lock at `now` must end with a fair unlock. If so,
-    /// the next interval begins. A turn is postponed at most once, so broadcasts starve nobody.
+    /// the next interval begins. A turn is postponed at most once.
     #[inline]
     pub(crate) fn take_turn(&mut self, now: Time, has_woken: bool) -> bool {
         if now < self.next {
