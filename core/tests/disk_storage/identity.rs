@@ -73,8 +73,9 @@ fn a_stored_registry_proves_that_the_log_was_lost() {
             assert!(why.contains(FILE) && why.contains("only copy"), "{why}");
             assert!(!folder.path().join(crate::FILE).exists());
         } else {
-            // No interrupted creation leaves this file, so it would be refused.
-            fs::remove_file(folder.path().join("biglock.place")).unwrap();
+            // No interrupted creation leaves this file, so it would be refused. It is missing
+            // where a file's creation time changes, as under Wine.
+            let _ = fs::remove_file(folder.path().join("biglock.place"));
             assert!(open(folder.path(), 1).is_new());
         }
     }

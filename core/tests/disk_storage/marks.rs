@@ -69,7 +69,9 @@ fn a_damaged_file_counts_as_empty_and_is_rewritten() {
     assert_eq!(marks_in(folder.path()), SAMPLE);
 }
 
+/// Windows denies the permission to open a directory, and the storage refuses to start after that.
 #[test]
+#[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn a_file_that_cannot_be_written_fails_no_batch() {
     let folder = filled();
     let path = folder.path().join(MARKS);
