@@ -43,7 +43,7 @@ struct Cluster {
 impl Cluster {
     fn start(store: Store, scratch: &Path) -> Cluster {
         let folder = tempfile::tempdir_in(scratch).expect("a directory");
-        let keys = Some(Keys::new(["0123456789abcdef0123456789abcdef"]).expect("a key"));
+        let keys = Some(Keys::generate().expect("a key"));
         let transports = [1, 2, 3].map(|id| {
             let mut config = UdpConfig::new(NodeId(id), 1, ([127, 0, 0, 1], 0).into());
             config.keys = keys.clone();

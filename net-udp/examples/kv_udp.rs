@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use biglock::typed::{Command, Queryable, State, Typed, TypedNode};
 use biglock::{Applied, Config, MemoryStorage, NodeId};
-use biglock_udp::{ClientConfig, TypedClient, UdpConfig, UdpTransport, typed_reader};
+use biglock_udp::{ClientConfig, Keys, TypedClient, UdpConfig, UdpTransport, typed_reader};
 use serde::{Deserialize, Serialize};
 
 /// The cluster number, which separates clusters that share a network.
@@ -55,11 +55,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     if std::env::var_os("RUST_LOG").is_some() {
         tracing_subscriber::fmt::init();
     }
-    // In a real cluster, each node is a separate process, and is configured with the addresses of
-    // the others. In this example, the system chooses the ports.
+    // In a real cluster, each node is a separate process, which reads a key file and is configured
+    // with the addresses of the others. In this example, the system chooses the ports.
+    let keys = Keys::generate()?;
     let mut bound = Vec::new();
     for id in 1..=3 {
-        let config = UdpConfig::new(NodeId(id), CLUSTER, "127.0.0.1:0".parse()?);
+        let mut config = UdpConfig::new(NodeId(id), CLUSTER, "127.0.0.1:0".parse()?);
+        config.keys = Some(keys.clone());
         bound.push((id, UdpTransport::bind(config)?));
     }
     let addresses = bound.iter().map(|(id, it)| (NodeId(*id), it.local_addr()));
@@ -82,8 +84,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         nodes.insert(NodeId(id), node);
     }
 
+    let mut config = ClientConfig::new(CLUSTER, addresses);
+    config.keys = Some(keys);
     // Each call runs exactly once, even if datagrams are lost or the leader stops.
-    let client = TypedClient::<Votes>::connect(ClientConfig::new(CLUSTER, addresses))?;
+    let client = TypedClient::<Votes>::connect(config)?;
     let vote = Vote("Ada".into());
     for _ in 0..3 {
         println!("Ada has {}", client.call(&vote)?);

@@ -5,8 +5,9 @@
 //!
 //! To run the processes yourself, create each one's data directory once: `single_job init 1 data/1`
 //!
-//! Then start each with its ID, data directory and all three addresses:
-//! `single_job 1 data/1 127.0.0.1:4001 127.0.0.1:4002 127.0.0.1:4003`
+//! Create one key file for all of them with `biglock keygen job.keys`. Then start each with its ID,
+//! data directory and all three addresses:
+//! `JOB_KEYS=job.keys single_job 1 data/1 127.0.0.1:4001 127.0.0.1:4002 127.0.0.1:4003`
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use std::{env, fs, thread};
 
 use biglock::{Config, ConfirmError, DiskStorage, Node, NodeId, Term, WaitError};
-use biglock_udp::{UdpConfig, UdpTransport};
+use biglock_udp::{Keys, UdpConfig, UdpTransport};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
@@ -26,7 +27,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 const CLUSTER: u64 = 1;
 
 const USAGE: &str = "usage: single_job [init ID FOLDER | ID FOLDER ADDRESS ADDRESS ADDRESS], with \
-                     ID 1 to 3";
+                     ID 1 to 3, and the path of a key file in JOB_KEYS";
 
 /// The time between two steps of the job.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -75,7 +76,8 @@ impl Resource {
 }
 
 fn bind(id: u64, address: &str) -> Result<UdpTransport> {
-    let config = UdpConfig::new(NodeId(id), CLUSTER, address.parse()?);
+    let mut config = UdpConfig::new(NodeId(id), CLUSTER, address.parse()?);
+    config.keys = Some(Keys::read(env::var_os("JOB_KEYS").ok_or(USAGE)?)?);
     Ok(UdpTransport::bind(config)?)
 }
 
@@ -168,6 +170,8 @@ struct Demo {
 
 impl Demo {
     fn start(folder: &Path) -> Result<Demo> {
+        let key_file = folder.join("keys");
+        Keys::create(&key_file)?;
         let (sender, lines) = mpsc::channel();
         let (mut processes, mut addresses) = (BTreeMap::new(), Vec::new());
         for id in 1..=3 {
@@ -175,6 +179,7 @@ impl Demo {
             let mut command = Command::new(env::current_exe()?);
             command.args(["--child", &id.to_string()]);
             command.arg(folder.join(id.to_string()));
+            command.env("JOB_KEYS", &key_file);
             let mut child = Process(
                 command
                     .stdin(Stdio::piped())

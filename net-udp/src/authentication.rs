@@ -13,7 +13,9 @@
 mod cipher;
 mod envelope;
 mod key_mistakes;
+mod key_paths;
 mod keys;
+mod new_key;
 mod replay_window;
 #[cfg(test)]
 mod tests;
@@ -22,6 +24,11 @@ pub(crate) mod tickets;
 #[cfg(test)]
 pub(crate) use envelope::OVERHEAD;
 pub(crate) use envelope::{OUTDATED, Refused, is_max_datagram, is_sealed, open, room, seal};
+pub use key_paths::may_be_key;
 pub(crate) use keys::KeyRing;
 pub use keys::{Fingerprint, KeyError, Keys};
 pub(crate) use tickets::{RENEW, Tickets};
+
+/// Part of the error for a node or client without keys.
+pub(crate) const HOW_TO_GET_KEYS: &str = "to `Keys::read(FILE)`, with a file from `Keys::create` \
+    or `biglock keygen FILE`, or to `Keys::generate()` if all nodes and clients are in one process";

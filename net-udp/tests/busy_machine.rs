@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use biglock::{Clock, Config, Leadership, MemoryStorage, Node, NodeId, ProposeError, Time};
 use biglock_doubles::watchdog::start_node;
-use biglock_udp::{UdpConfig, UdpTransport};
-use common::{LONG_TIMEOUT, addresses, loopback};
+use biglock_udp::UdpTransport;
+use common::{LONG_TIMEOUT, addresses, loopback, udp_config};
 
 const NODES: u64 = 3;
 const COMMANDS: usize = 5000;
@@ -40,7 +40,7 @@ fn commit_some(nodes: &[Node]) -> usize {
 /// Starts a cluster, with these changes to the default configuration of each node.
 fn start(change: fn(&mut Config)) -> (Vec<Node>, Vec<UdpTransport>) {
     let bind = |id| {
-        let config = UdpConfig::new(NodeId(id), 1, loopback());
+        let config = udp_config(NodeId(id), 1, loopback());
         assert!(config.check_processes, "the default");
         UdpTransport::bind(config).expect("a socket")
     };

@@ -18,10 +18,8 @@ use biglock::{
     NodeId, Outside, StateMachine, Storage, Term, Time, Transport,
 };
 use biglock_udp::internals::{Datagrams, Received, System};
-use biglock_udp::{
-    Client, ClientConfig, ClientError, UdpConfig, UdpTransport, codec, query_status,
-};
-use common::{TIMEOUT, addresses, bind};
+use biglock_udp::{Client, ClientError, UdpTransport, codec, query_status};
+use common::{TIMEOUT, addresses, bind, client_config, udp_config};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
@@ -239,7 +237,7 @@ fn send_strays(host: &str, (cluster, stray): (u64, &Message), times: &[u64]) {
     let (sender, outside) = (common::socket(), &mut Outside::claim("test"));
     let socket = Arc::new(Plain(common::socket()));
     let address = socket.0.local_addr().unwrap();
-    let mut config = UdpConfig::new(NodeId(1), 1, address);
+    let mut config = udp_config(NodeId(1), 1, address);
     let peer = format!("{host}:{}", sender.local_addr().unwrap().port());
     config.hosts = [2, 3].map(|id| (NodeId(id), peer.parse().unwrap())).into();
     let transport = UdpTransport::over(config, socket.clone(), socket, Clock::manual()).unwrap();
@@ -298,7 +296,7 @@ fn a_member_that_sends_from_another_address_and_never_answers_is_named() {
     for (end, lasts) in [(11_100, false), (11_400, true)] {
         let [old, new, socket] = [(); 3].map(|()| common::socket());
         let [old_at, new_at, address] = [&old, &new, &socket].map(|it| it.local_addr().unwrap());
-        let config = UdpConfig::new(NodeId(1), 1, address);
+        let config = udp_config(NodeId(1), 1, address);
         let socket = Arc::new(Plain(socket));
         let transport = UdpTransport::over(config, socket.clone(), socket, Clock::manual());
         let transport = with_peer(transport.unwrap(), 2, old_at);
@@ -412,7 +410,7 @@ fn a_founder_is_refused_as_a_learner_until_it_joins_without_a_warning() {
         Err(ChangeError::Refused(ChangeRefused::Address { why })) => why.contains(cause),
         other => other.map(|()| panic!("it was promoted")).is_ok(),
     });
-    let client = Client::connect(ClientConfig::new(1, [(NodeId(1), leader_at)])).unwrap();
+    let client = Client::connect(client_config(1, [(NodeId(1), leader_at)])).unwrap();
     until(|| match client.change_members(Change::Promote(id)) {
         Err(ClientError::Refused(why)) => !why.can_be_forced() && why.to_string().contains(cause),
         _ => false,

@@ -69,6 +69,7 @@ fn start(description: Description) -> Node {
     let scenario = description.scenario;
     let config = scenario.config(description.node);
     let mut udp = UdpConfig::new(config.id, description.cluster, description.listen);
+    udp.insecure = true;
     udp.peers = description.peers;
     udp.check_processes = scenario.check_processes;
     let transport = UdpTransport::bind(udp).expect("a socket");

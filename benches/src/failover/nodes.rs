@@ -98,7 +98,9 @@ impl Nodes {
     }
 
     fn client_config(&self) -> ClientConfig {
-        ClientConfig::new(self.cluster, self.addresses())
+        let mut config = ClientConfig::new(self.cluster, self.addresses());
+        config.insecure = true;
+        config
     }
 
     fn take_reports(&mut self) {
@@ -182,7 +184,7 @@ fn program_command(program: &Path, description: &Description) -> Command {
     let mut command = Command::new(program);
     command
         .args(node_arguments(id, listen, &peers, &description.folder))
-        .args(["--events", "--exit-with-stdin"])
+        .args(["--events", "--exit-with-stdin", "--insecure"])
         .arg(format!("--cluster={}", description.cluster))
         .args(description.scenario.flags());
     biglock_launcher::init_new_directory(&command).expect("a data directory");

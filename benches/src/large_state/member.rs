@@ -109,8 +109,9 @@ impl Member {
     /// If the node does not start.
     pub fn run(self) {
         let joins = self.id.0 > NODES as u64;
-        let transport = UdpTransport::bind(UdpConfig::new(self.id, CLUSTER, self.listen))
-            .expect("a free address on loopback");
+        let mut udp = UdpConfig::new(self.id, CLUSTER, self.listen);
+        udp.insecure = true;
+        let transport = UdpTransport::bind(udp).expect("a free address on loopback");
         report(&Report::Ready(transport.local_addr()));
 
         let mut orders = processes::orders();

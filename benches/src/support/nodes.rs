@@ -171,6 +171,7 @@ fn udp(nodes: usize, change: fn(&mut UdpConfig)) -> Vec<Arc<dyn Transport>> {
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let bind = |node| {
         let mut config = UdpConfig::new(NodeId(node as u64 + 1), CLUSTER, listen);
+        config.insecure = true;
         // Turn off the failure detector. The election benchmarks advance manual clocks in jumps, so
         // a probe of the leader's process would become due just as the measured election starts.
         config.check_processes = false;

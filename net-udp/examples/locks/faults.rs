@@ -98,7 +98,9 @@ impl Cluster {
 
     fn client(&self) -> TypedClient<Locks> {
         let own = (self.addresses.iter()).map(|(id, addresses)| (NodeId(*id), addresses[id]));
-        TypedClient::connect(ClientConfig::new(CLUSTER, own)).unwrap()
+        let mut config = ClientConfig::new(CLUSTER, own);
+        config.insecure = true;
+        TypedClient::connect(config).unwrap()
     }
 }
 
@@ -110,7 +112,9 @@ fn node_process() {
     };
     let (id, directory, addresses): NodeSettings = serde_json::from_str(&settings).unwrap();
     let storage = biglock_doubles::open_or_create(&directory, id).unwrap();
-    let transport = UdpTransport::bind(UdpConfig::new(NodeId(id), CLUSTER, addresses[&id]));
+    let mut config = UdpConfig::new(NodeId(id), CLUSTER, addresses[&id]);
+    config.insecure = true;
+    let transport = UdpTransport::bind(config);
     let peers = addresses.into_iter().map(|(id, at)| (NodeId(id), at));
     let _node = start_node(id, storage, transport.unwrap().with_peers(peers.collect())).unwrap();
     // The standard input ends when the test does.

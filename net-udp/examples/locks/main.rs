@@ -4,7 +4,7 @@
 //! `cargo run -p biglock-udp --example locks`
 //!
 //! Three nodes and four tasks run in this process. The example `votes` shows how to deploy a
-//! service, with durable storage and keys.
+//! service, with durable storage and a key file.
 
 #[cfg(all(test, unix))]
 mod faults;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use biglock::typed::{Typed, TypedNode};
 use biglock::{BoxError, Config, MemoryStorage, NodeId, Storage};
-use biglock_udp::{ClientConfig, TypedClient, UdpConfig, UdpTransport, typed_reader};
+use biglock_udp::{ClientConfig, Keys, TypedClient, UdpConfig, UdpTransport, typed_reader};
 use tokio::task::JoinSet;
 
 use lease::Lease;
@@ -51,9 +51,11 @@ async fn work(client: TypedClient<Locks>, task: u32) -> Result<(), BoxError> {
 }
 
 fn main() -> Result<(), BoxError> {
+    let keys = Keys::generate()?;
     let mut transports = BTreeMap::new();
     for id in [1, 2, 3].map(NodeId) {
-        let config = UdpConfig::new(id, CLUSTER, "127.0.0.1:0".parse()?);
+        let mut config = UdpConfig::new(id, CLUSTER, "127.0.0.1:0".parse()?);
+        config.keys = Some(keys.clone());
         transports.insert(id, UdpTransport::bind(config)?);
     }
     let addresses = BTreeMap::from_iter(transports.iter().map(|(id, it)| (*id, it.local_addr())));
@@ -63,7 +65,9 @@ fn main() -> Result<(), BoxError> {
         nodes.push(start_node(id.0, MemoryStorage::new(), transport)?);
     }
 
-    let client = TypedClient::connect(ClientConfig::new(CLUSTER, addresses))?;
+    let mut config = ClientConfig::new(CLUSTER, addresses);
+    config.keys = Some(keys);
+    let client = TypedClient::connect(config)?;
     nodes[0].node().wait_for_leader(Duration::from_secs(10))?;
     tokio::runtime::Runtime::new()?.block_on(async {
         let tasks = JoinSet::from_iter((1..=4).map(|task| work(client.clone(), task)));

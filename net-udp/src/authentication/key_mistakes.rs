@@ -1,12 +1,12 @@
 //! Detects likely copy-and-paste mistakes in a valid key, such as surrounding quotes.
 
-/// The length of the output of `openssl rand -hex 32`.
+/// The length of a key from `biglock keygen`.
 const USUAL_HEX: usize = 64;
 
 /// This many consecutive letters and digits are assumed to be key material rather than a word.
 const RUN: usize = 30;
 
-const QUOTES: [char; 3] = ['"', '\'', '`'];
+pub(super) const QUOTES: [char; 3] = ['"', '\'', '`'];
 
 /// Returns a warning for each likely mistake in `key`. The warnings never reveal any of the key.
 pub(super) fn likely_mistakes(key: &str) -> impl Iterator<Item = &'static str> + use<> {

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::key_mistakes::likely_mistakes;
+use super::key_paths::{escaped, may_be_key};
+use super::new_key;
 use crate::last_error::LastError;
 use crate::small_file::read_small_file;
 
@@ -21,7 +23,7 @@ use crate::small_file::read_small_file;
 pub(super) const HASH: usize = 32;
 
 /// The minimum length of a key, in characters. With hexadecimal digits, that is 128 bits.
-const MIN_KEY: usize = 32;
+pub(super) const MIN_KEY: usize = 32;
 
 /// The maximum number of keys. It bounds the cost of a forged datagram, which is checked against
 /// every key.
@@ -36,8 +38,11 @@ const FINGERPRINT_CONTEXT: &str = "biglock 2027-01-08 fingerprint of a key";
 /// The shared keys of a cluster. A socket with keys encrypts with the first one, accepts datagrams
 /// that were encrypted with any of them, and drops all others. Clones share the keys.
 ///
-/// The key file has one key per line, of at least 32 characters, such as the output of
-/// `openssl rand -hex 32`. Empty lines and lines that begin with `#` are ignored.
+/// [`Keys::create`] or `biglock keygen FILE` creates a key file, and each process loads it with
+/// [`Keys::read`]. If all nodes and clients are in one process, [`Keys::generate`] needs no file.
+///
+/// The key file has one key per line, of at least 32 characters. Empty lines and lines that begin
+/// with `#` are ignored.
 ///
 /// Nodes reload the file every 10 seconds. Clients and status queries reload it before they send,
 /// if it was last read 10 seconds ago or more. So you can rotate keys without downtime: add the new
@@ -50,11 +55,15 @@ const FINGERPRINT_CONTEXT: &str = "biglock 2027-01-08 fingerprint of a key";
 /// two concatenated keys, a `tracing` warning describes the likely mistake without showing the key.
 ///
 /// ```
-/// use biglock_udp::Keys;
+/// use biglock_udp::{ClientConfig, Keys};
 ///
-/// let keys = Keys::new(["46f1c5a3d2b07e98c4416a0be5d92f73"])?;
-/// assert!(Keys::new(["too short"]).is_err());
-/// # Ok::<(), biglock_udp::KeyError>(())
+/// # let directory = tempfile::tempdir()?;
+/// # let file = &directory.path().join("biglock.keys");
+/// Keys::create(file)?; // once for each cluster
+///
+/// let mut config = ClientConfig::from_addresses(7, ["store.example:7001".parse()?]);
+/// config.keys = Some(Keys::read(file)?);
+/// # Ok::<(), biglock::BoxError>(())
 /// ```
 #[derive(Clone)]
 pub struct Keys(Arc<Shared>);
@@ -139,15 +148,44 @@ fn why_unreadable(error: &io::Error) -> String {
     }
 }
 
-/// Why keys cannot be used. The message never contains a part of a key.
+fn why_not_created(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::AlreadyExists => {
+            "it already exists, and a cluster may depend on it: use it, or choose another name"
+                .into()
+        }
+        io::ErrorKind::NotFound => "its directory does not exist: create that first".into(),
+        _ => explain(error),
+    }
+}
+
+/// Why keys cannot be used. Neither the message nor the `Debug` output contains a part of a key,
+/// even if a key was passed in place of a path.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum KeyError {
     /// The file cannot be read.
-    #[error("cannot read the key file {}: {}", .file.display(), why_unreadable(.source))]
+    #[error("cannot read the key file {}: {}", escaped(.file), why_unreadable(.source))]
     Unreadable {
         /// The file.
         file: PathBuf,
+        /// The I/O error.
+        source: io::Error,
+    },
+    /// The file cannot be created, for example because it exists.
+    #[error("cannot create the key file {}: {}", escaped(.file), why_not_created(.source))]
+    NotCreated {
+        /// The file.
+        file: PathBuf,
+        /// The I/O error.
+        source: io::Error,
+    },
+    /// The file cannot be opened, and its path is withheld because it looks like a key.
+    #[error(
+        "cannot open the key file: {source} (its path is not shown, because it looks like a key: \
+         write the key to a file, and give the path of that file)"
+    )]
+    KeyAsPath {
         /// The I/O error.
         source: io::Error,
     },
@@ -165,17 +203,15 @@ pub enum KeyError {
         mode: u32,
     },
     /// There is no key.
-    #[error(
-        "{place} has no key: write one on a line, such as the output of `openssl rand -hex 32`"
-    )]
+    #[error("{place} has no key: use a key from `biglock keygen FILE`")]
     Empty {
         /// The path of the key file, or "the configuration".
         place: String,
     },
     /// A key is too short to be secure.
     #[error(
-        "{place}: key {number} has {length} characters, but at least {MIN_KEY} are needed: use the \
-         output of `openssl rand -hex 32`"
+        "{place}: key {number} has {length} characters, but at least {MIN_KEY} are needed: use a \
+         key from `biglock keygen FILE`"
     )]
     Short {
         /// The path of the key file, or "the configuration".
@@ -188,7 +224,7 @@ pub enum KeyError {
     /// A key contains characters other than printable ASCII.
     #[error(
         "{place}: key {number} is not plain text, or has a space: write only the key on its line, \
-         such as the output of `openssl rand -hex 32`, and save it as UTF-8"
+         as `biglock keygen FILE` does, and save it as UTF-8"
     )]
     NotText {
         /// The path of the key file, or "the configuration".
@@ -220,6 +256,29 @@ impl Keys {
         Ok(Keys::of(None, derive("the configuration", &keys)?))
     }
 
+    /// Generates a random key, for nodes and clients that are all in this process. Give each of
+    /// them a clone. Keys do not affect the stored data, so each run can have a new one.
+    ///
+    /// # Errors
+    /// If the system provides no random numbers.
+    pub fn generate() -> io::Result<Keys> {
+        Keys::new([new_key::generate()?]).map_err(io::Error::other)
+    }
+
+    /// Creates a key file with a random key, and reads it. The file appears only when it is
+    /// complete and durable. On Unix, it has mode 600.
+    ///
+    /// # Errors
+    /// If the file exists, which is never overwritten, or if it cannot be written.
+    pub fn create(file: impl Into<PathBuf>) -> Result<Keys, KeyError> {
+        let file = file.into();
+        match new_key::create_file(&file) {
+            Ok(()) => Keys::read(file),
+            Err(source) if may_be_key(&file) => Err(KeyError::KeyAsPath { source }),
+            Err(source) => Err(KeyError::NotCreated { file, source }),
+        }
+    }
+
     fn of(file: Option<PathBuf>, checked: Checked) -> Keys {
         checked.log_warnings();
         let current = Mutex::new(Current {
@@ -245,7 +304,10 @@ impl Keys {
     /// group can read it.
     pub fn read(file: impl Into<PathBuf>) -> Result<Keys, KeyError> {
         let file = file.into();
-        let checked = parse(&file, read_small_file(&file))?;
+        let checked = match read_small_file(&file) {
+            Err(source) if may_be_key(&file) => return Err(KeyError::KeyAsPath { source }),
+            text => parse(&file, text)?,
+        };
         // Check the content first, so that nobody is told to run chmod on the wrong file.
         check_mode(&file)?;
         Ok(Keys::of((!is_stream(&file)).then_some(file), checked))
@@ -262,7 +324,7 @@ impl Keys {
     }
 
     /// Reloads the key file, and returns whether the keys have changed. Does nothing if the keys
-    /// came from [`Keys::new`] or from a pipe.
+    /// have no file, or came from a pipe.
     ///
     /// If other users can now read or change the file, this logs a warning but loads the keys.
     /// Refusing them would cut a running node off in the middle of a rotation.

@@ -36,6 +36,7 @@ fn keys() -> Option<Keys> {
 /// The first datagram of a new client.
 fn request(peer: &UdpSocket, keys: Option<Keys>) -> Vec<u8> {
     let mut config = ClientConfig::new(1, [(NodeId(2), peer.local_addr().unwrap())]);
+    config.insecure = true;
     (config.keys, config.timeout) = (keys, Duration::from_millis(500));
     let _ = Client::connect(config).and_then(|client| client.read("x"));
     receive(peer)
@@ -43,6 +44,7 @@ fn request(peer: &UdpSocket, keys: Option<Keys>) -> Vec<u8> {
 
 fn start(peer: &UdpSocket, keys: Option<Keys>) -> (Node, UdpTransport) {
     let mut udp = UdpConfig::new(NodeId(1), 1, "127.0.0.1:0".parse().unwrap());
+    udp.insecure = true;
     udp.peers.insert(NodeId(2), peer.local_addr().unwrap());
     udp.keys = keys;
     let transport = UdpTransport::bind(udp).unwrap();

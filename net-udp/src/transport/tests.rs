@@ -123,21 +123,28 @@ fn a_panic_under_the_lock_of_the_transport_stops_the_node() {
 }
 
 #[test]
-fn only_loopback_needs_neither_keys_nor_insecure() {
-    let bind = |listen: &str, has_keys: bool, insecure| {
-        let mut config = UdpConfig::new(NodeId(1), 1, listen.parse().unwrap());
-        let keys = has_keys.then(|| crate::Keys::new(["ab".repeat(32)]).unwrap());
-        (config.keys, config.insecure) = (keys, insecure);
-        UdpTransport::bind(config).map_err(|why| why.to_string())
+fn nodes_and_clients_need_keys_or_insecure_even_on_loopback() {
+    let start = |listen: &str, has_keys: bool, insecure| {
+        let keys = has_keys.then(|| crate::Keys::generate().unwrap());
+        let mut node = UdpConfig::new(NodeId(1), 1, listen.parse().unwrap());
+        (node.keys, node.insecure) = (keys.clone(), insecure);
+        let mut client = crate::ClientConfig::new(1, [(NodeId(1), ([127, 0, 0, 1], 1).into())]);
+        (client.keys, client.insecure) = (keys, insecure);
+        [
+            UdpTransport::bind(node).err().map(|why| why.to_string()),
+            crate::Client::connect(client)
+                .err()
+                .map(|why| why.to_string()),
+        ]
     };
-    for listen in ["0.0.0.0:0", "[::]:0"] {
-        let why = bind(listen, false, false).expect_err("a refusal");
-        assert!(
-            why.contains("--key-file") && why.contains("--insecure"),
-            "{why}"
-        );
+    for listen in ["127.0.0.1:0", "0.0.0.0:0"] {
+        for why in start(listen, false, false) {
+            let why = why.expect("a refusal");
+            for remedy in ["Keys::create", "Keys::generate", "keygen", "::insecure"] {
+                assert!(why.contains(remedy), "{why}");
+            }
+        }
+        assert_eq!(start(listen, true, false), [None, None]);
+        assert_eq!(start(listen, false, true), [None, None]);
     }
-    bind("127.0.0.1:0", false, false).unwrap();
-    bind("0.0.0.0:0", true, false).unwrap();
-    bind("0.0.0.0:0", false, true).unwrap();
 }

@@ -8,9 +8,9 @@ use biglock::kv::KvStore;
 use biglock::{Config, MemoryStorage, Node, NodeId};
 use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::SAFE_DATAGRAM;
-use biglock_udp::{ClientConfig, Keys, KvClient, UdpConfig, UdpTransport, kv_reader};
+use biglock_udp::{ClientConfig, Keys, KvClient, UdpTransport, kv_reader};
 
-use crate::common::{TIMEOUT, addresses, loopback};
+use crate::common::{TIMEOUT, addresses, client_config, loopback, udp_config};
 
 pub const CLUSTER: u64 = 0xC2;
 
@@ -31,7 +31,7 @@ pub fn bind(id: u64, listen: SocketAddr) -> UdpTransport {
 }
 
 pub fn bind_with(id: u64, listen: SocketAddr, max_datagram: usize) -> UdpTransport {
-    let mut config = UdpConfig::new(NodeId(id), CLUSTER, listen);
+    let mut config = udp_config(NodeId(id), CLUSTER, listen);
     config.max_datagram = max_datagram;
     UdpTransport::bind(config).unwrap()
 }
@@ -99,7 +99,7 @@ impl Cluster {
     /// Starts nodes that share keys.
     pub fn start_with_keys(count: u64, keys: &Keys) -> Cluster {
         let bind = |id| {
-            let mut config = UdpConfig::new(NodeId(id), CLUSTER, loopback());
+            let mut config = udp_config(NodeId(id), CLUSTER, loopback());
             config.keys = Some(keys.clone());
             UdpTransport::bind(config).unwrap()
         };
@@ -134,7 +134,7 @@ impl Cluster {
 
     /// The configuration of a client that knows all nodes.
     pub fn config(&self) -> ClientConfig {
-        let mut config = ClientConfig::new(CLUSTER, self.addresses.clone());
+        let mut config = client_config(CLUSTER, self.addresses.clone());
         config.timeout = TIMEOUT;
         config.keys = self.keys.clone();
         config

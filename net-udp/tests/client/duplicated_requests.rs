@@ -11,11 +11,11 @@ use biglock::{Applied, Config, MemoryStorage, NodeId, RestoreError, SessionReque
 use biglock_doubles::udp::FakeServer;
 use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome};
-use biglock_udp::{Client, ClientConfig, ClientError};
+use biglock_udp::{Client, ClientError};
 use bytes::Bytes;
 
 use crate::cluster::{CLUSTER, Cluster, bind};
-use crate::common::{TIMEOUT, loopback};
+use crate::common::{TIMEOUT, client_config, loopback};
 use crate::fake_node::request;
 
 /// Simulates such a network in front of a server. For each request of this kind, the first answer
@@ -46,7 +46,7 @@ fn network(server: SocketAddr, kind: fn(&AnyAsk) -> bool) -> FakeServer {
 }
 
 fn client(network: &FakeServer) -> Client {
-    let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), network.address)]);
+    let mut config = client_config(CLUSTER, [(NodeId(1), network.address)]);
     config.timeout = TIMEOUT;
     Client::connect(config).unwrap()
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use biglock::raft::{Body, HeartbeatRound};
 use biglock::{Clock, Config, Message, NodeId, Position, SessionRequest, Term};
 use biglock_doubles::udp::FakeServer;
+use biglock_udp::KvClient;
 use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome, SAFE_DATAGRAM};
-use biglock_udp::{ClientConfig, KvClient};
 
 use crate::cluster::{CLUSTER, Cluster, Server, bind};
-use crate::common::{TIMEOUT, loopback, socket};
+use crate::common::{TIMEOUT, client_config, loopback, socket};
 use crate::fake_node::{fake_node, request};
 
 /// The number of a query about the request 1.
@@ -49,7 +49,7 @@ fn a_client_notices_a_closed_port() {
         first.connect(second.address).unwrap();
         let addresses = [first.local_addr(), Ok(second.address), last.local_addr()];
         let servers = (1..).map(NodeId).zip(addresses.map(Result::unwrap));
-        let mut config = ClientConfig::new(CLUSTER, servers);
+        let mut config = client_config(CLUSTER, servers);
         config.timeout = Duration::from_millis(90);
         // On a busy machine, the call may end even earlier.
         let attempt = |_| {
@@ -74,7 +74,7 @@ fn the_next_read_avoids_a_node_that_kept_the_last_one() {
     };
     let nodes = [node(1), node(2)];
     let addresses = nodes.iter().map(|node| node.address);
-    let mut config = ClientConfig::new(CLUSTER, (1..).map(NodeId).zip(addresses));
+    let mut config = client_config(CLUSTER, (1..).map(NodeId).zip(addresses));
     config.timeout = Duration::from_millis(90);
     let client = biglock_udp::Client::connect(config).unwrap();
     // On a busy machine, a call to node 2 may time out, too.

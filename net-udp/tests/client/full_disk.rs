@@ -9,10 +9,10 @@ use biglock::{Clock, Config, DiskStorage, MemoryStorage, Node, NodeId, Outside, 
 use biglock_doubles::disk::FakeDisk;
 use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::Refused;
-use biglock_udp::{ClientConfig, ClientError, KvClient, kv_reader};
+use biglock_udp::{ClientError, KvClient, kv_reader};
 
 use crate::cluster::{CLUSTER, bind};
-use crate::common::{TIMEOUT, loopback};
+use crate::common::{TIMEOUT, client_config, loopback};
 use crate::executor::block_on;
 
 fn full_node() -> (Node, KvClient) {
@@ -25,7 +25,7 @@ fn full_node() -> (Node, KvClient) {
 fn node_on(storage: impl Storage + 'static) -> (Node, KvClient) {
     let store = KvStore::new();
     let transport = bind(1, loopback()).with_reader(kv_reader(store.clone()));
-    let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), transport.local_addr())]);
+    let mut config = client_config(CLUSTER, [(NodeId(1), transport.local_addr())]);
     config.timeout = TIMEOUT;
     let node = start_node(Config::new(1, [1]), storage, transport, store).unwrap();
     (node, KvClient::connect(config).unwrap())

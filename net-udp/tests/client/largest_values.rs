@@ -11,7 +11,7 @@ use biglock_udp::{
 };
 
 use crate::cluster::{CLUSTER, Cluster, Server, joining};
-use crate::common::{TIMEOUT, loopback};
+use crate::common::{TIMEOUT, client_config, loopback, udp_config};
 use crate::executor::block_on;
 
 const FOREVER: Duration = Duration::MAX;
@@ -31,10 +31,10 @@ const SETTINGS: [Raise; 7] = [
 
 /// Commits a large value, and sends it to a new member in a snapshot.
 fn run(raised: &[Raise]) {
-    let mut client = ClientConfig::new(CLUSTER, []);
+    let mut client = client_config(CLUSTER, []);
     client.timeout = TIMEOUT;
     let [first, second] = [1, u64::MAX].map(|id| {
-        let mut node = UdpConfig::new(NodeId(id), CLUSTER, loopback());
+        let mut node = udp_config(NodeId(id), CLUSTER, loopback());
         raised
             .iter()
             .for_each(|raise| raise(&mut node, &mut client));
@@ -83,14 +83,14 @@ fn a_status_query_accepts_the_largest_timeout() {
 #[test]
 fn a_refused_value_gets_advice_that_can_be_followed() {
     let refusal = |raise: fn(&mut ClientConfig)| {
-        let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), loopback())]);
+        let mut config = client_config(CLUSTER, [(NodeId(1), loopback())]);
         raise(&mut config);
         KvClient::connect(config).unwrap_err().to_string()
     };
     assert!(refusal(|it| it.timeout = FOREVER).contains("lower the timeout"));
     let largest = MAX_DATAGRAM.to_string();
     assert!(refusal(|it| it.max_datagram = usize::MAX).contains(&largest));
-    let mut config = UdpConfig::new(NodeId(1), CLUSTER, loopback());
+    let mut config = udp_config(NodeId(1), CLUSTER, loopback());
     config.max_datagram = usize::MAX;
     assert!(
         UdpTransport::bind(config)

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use biglock::{Config, NodeId};
 use biglock_udp::codec::{MAX_DATAGRAM, SAFE_DATAGRAM};
-use biglock_udp::{ClientConfig, KvClient, UdpTransport};
+use biglock_udp::{KvClient, UdpTransport};
 use bytes::Bytes;
 use fastrand::Rng;
 
 use crate::cluster::{CLUSTER, Server, bind_with};
-use crate::common::{TIMEOUT, loopback};
+use crate::common::{TIMEOUT, client_config, loopback};
 use crate::lossy_network::LossyNetwork;
 
 /// Three nodes, each connected to each other through the network. `seconds` is their shortest
@@ -44,7 +44,7 @@ fn client(network: &mut LossyNetwork, nodes: &BTreeMap<u64, Server>) -> KvClient
         (NodeId(id), to_node)
     };
     let servers: Vec<_> = nodes.iter().map(reach).collect();
-    let mut config = ClientConfig::new(CLUSTER, servers);
+    let mut config = client_config(CLUSTER, servers);
     config.timeout = 2 * TIMEOUT;
     config.patience = 4 * TIMEOUT;
     KvClient::connect(config).unwrap()

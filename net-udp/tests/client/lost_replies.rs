@@ -10,16 +10,16 @@ use std::time::Duration;
 use biglock::{NodeId, SessionReply, SessionRequest};
 use biglock_doubles::udp::FakeServer;
 use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome};
-use biglock_udp::{Client, ClientConfig, ClientError, KvClient, LastResponse};
+use biglock_udp::{Client, ClientError, KvClient, LastResponse};
 use bytes::Bytes;
 
 use crate::bytes;
 use crate::cluster::{CLUSTER, Cluster, bind};
-use crate::common::TIMEOUT;
+use crate::common::{TIMEOUT, client_config};
 use crate::fake_node::fake_node;
 
 fn client_of(server: &FakeServer) -> KvClient {
-    let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), server.address)]);
+    let mut config = client_config(CLUSTER, [(NodeId(1), server.address)]);
     config.timeout = TIMEOUT;
     KvClient::connect(config).unwrap()
 }
@@ -201,7 +201,7 @@ fn a_session_that_may_expire_during_a_call_is_replaced_first() {
             let _ = sender.send(what);
             Some(Outcome::Session(reply))
         });
-        let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), server.address)]);
+        let mut config = client_config(CLUSTER, [(NodeId(1), server.address)]);
         config.timeout = TIMEOUT;
         config.patience = patience;
         let client = Client::connect(config).unwrap();
@@ -241,7 +241,7 @@ fn a_command_that_is_too_long_for_one_node_may_have_run_at_another() {
     let limit = || Outcome::TooLarge { size: 9, limit: 5 };
     let put = |fake: &FakeServer, nodes| {
         let servers = (1..=nodes).map(|id| (NodeId(id), fake.address));
-        let mut config = ClientConfig::new(CLUSTER, servers);
+        let mut config = client_config(CLUSTER, servers);
         config.timeout = TIMEOUT;
         let client = KvClient::connect(config).unwrap();
         client.put("a", "1").unwrap_err()
@@ -270,7 +270,7 @@ fn a_late_answer_is_the_reason_of_a_timeout() {
         (requests % 2 == 0).then_some(Outcome::NotLeader { leader: None })
     });
     let servers = [1, 2].map(|id| (NodeId(id), both.address));
-    let mut config = ClientConfig::new(CLUSTER, servers);
+    let mut config = client_config(CLUSTER, servers);
     config.timeout = Duration::from_secs(1);
     let error = KvClient::connect(config).unwrap().get("a").unwrap_err();
     let ClientError::TimedOut { heard, .. } = error else {

@@ -11,10 +11,11 @@ use biglock_udp::{Client, ClientConfig, KvClient, NodeAddress};
 
 use crate::bytes;
 use crate::cluster::{CLUSTER, Cluster, Server, bind, joining};
-use crate::common::{TIMEOUT, loopback};
+use crate::common::{TIMEOUT, client_config, loopback};
 use crate::fake_node::fake_node;
 
 fn connect(mut config: ClientConfig) -> KvClient {
+    config.insecure = true;
     config.timeout = TIMEOUT;
     KvClient::connect(config).unwrap()
 }
@@ -29,8 +30,8 @@ fn a_client_believes_the_node_that_answers() {
     cluster.client().client().transfer_leadership(1).unwrap();
     let at = |id| cluster.addresses[&NodeId(id)];
     let configs = [
-        ClientConfig::new(CLUSTER, [(NodeId(1), at(2))]),
-        ClientConfig::new(CLUSTER, [(NodeId(1), at(2)), (NodeId(2), at(1))]),
+        client_config(CLUSTER, [(NodeId(1), at(2))]),
+        client_config(CLUSTER, [(NodeId(1), at(2)), (NodeId(2), at(1))]),
         ClientConfig::from_addresses(CLUSTER, [at(2).into()]),
         ClientConfig::from_addresses(CLUSTER, [named(at(2).port())]),
     ];
@@ -104,7 +105,7 @@ fn after_a_pause_a_client_asks_for_the_members_before_its_request() {
         }
         Some(Outcome::Value(question))
     });
-    let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), node.address)]);
+    let mut config = client_config(CLUSTER, [(NodeId(1), node.address)]);
     config.timeout = TIMEOUT;
     let client = Client::connect(config).unwrap();
     client.read("first").unwrap();
@@ -122,7 +123,7 @@ fn after_a_pause_a_client_asks_for_the_members_before_its_request() {
 fn short_calls_leave_a_silent_address() {
     let cluster = Cluster::start(1);
     let (id, silent) = (NodeId(1), UdpSocket::bind(loopback()).unwrap());
-    let mut config = ClientConfig::new(CLUSTER, [(id, silent.local_addr().unwrap())]);
+    let mut config = client_config(CLUSTER, [(id, silent.local_addr().unwrap())]);
     config.hosts.insert(id, cluster.addresses[&id].into());
     config.timeout = Duration::from_millis(50);
     let client = KvClient::connect(config).unwrap();

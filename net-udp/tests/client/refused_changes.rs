@@ -9,10 +9,10 @@ use biglock::NodeId;
 use biglock::raft::{BadChange, Change};
 use biglock_doubles::udp::FakeServer;
 use biglock_udp::codec::{AnyAsk, MemberInfo, Outcome, Refused};
-use biglock_udp::{Client, ClientConfig, ClientError};
+use biglock_udp::{Client, ClientError};
 
 use crate::cluster::CLUSTER;
-use crate::common::TIMEOUT;
+use crate::common::{TIMEOUT, client_config};
 use crate::fake_node::fake_node;
 
 const FOUR: NodeId = NodeId(4);
@@ -24,7 +24,7 @@ fn at(port: u16) -> SocketAddr {
 /// A client that knows `nodes` nodes, all of which are the same fake server.
 fn client(fake: &FakeServer, nodes: u64, timeout: Duration) -> Client {
     let servers = (1..=nodes).map(|id| (NodeId(id), fake.address));
-    let mut config = ClientConfig::new(CLUSTER, servers);
+    let mut config = client_config(CLUSTER, servers);
     config.timeout = timeout;
     Client::connect(config).unwrap()
 }

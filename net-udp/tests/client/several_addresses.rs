@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use biglock::{Config, NodeId};
-use biglock_udp::{ClientConfig, Keys, KvClient, UdpConfig, UdpTransport, query_status_with_keys};
+use biglock_udp::{Keys, KvClient, UdpTransport, query_status_with_keys};
 use bytes::Bytes;
 
 use crate::cluster::{CLUSTER, Server, node_config};
-use crate::common::TIMEOUT;
+use crate::common::{TIMEOUT, client_config, udp_config};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
 fn bind(id: u64, listen: &str, keys: Option<&Keys>) -> UdpTransport {
-    let mut config = UdpConfig::new(NodeId(id), CLUSTER, listen.parse().unwrap());
-    config.insecure = true;
+    let mut config = udp_config(NodeId(id), CLUSTER, listen.parse().unwrap());
     config.keys = keys.cloned();
     UdpTransport::bind(config).unwrap()
 }
@@ -45,7 +44,7 @@ fn a_node_that_listens_everywhere_is_reached_at_each_address() {
                 let report = query_status_with_keys(at, CLUSTER, TIMEOUT, keys.as_ref());
                 assert_eq!(report.unwrap().status.id, NodeId(1));
 
-                let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), at)]);
+                let mut config = client_config(CLUSTER, [(NodeId(1), at)]);
                 config.timeout = TIMEOUT;
                 config.keys = keys.clone();
                 let client = KvClient::connect(config).unwrap();
@@ -79,7 +78,7 @@ fn ipv4_and_ipv6_nodes_form_a_cluster_if_a_majority_reaches_both() {
         Server::start(node_config(id, 3), transport.with_peers(peers.clone()))
     };
     let _servers = bound.map(start);
-    let mut config = ClientConfig::new(CLUSTER, servers);
+    let mut config = client_config(CLUSTER, servers);
     config.timeout = TIMEOUT;
     let client = KvClient::connect(config).unwrap();
     for value in ["1", "2"] {

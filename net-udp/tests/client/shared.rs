@@ -10,13 +10,11 @@ use std::thread;
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock_udp::{
-    Client, ClientConfig, ClientError, ClientFuture, KvClient, Swapped, TypedClient,
-};
+use biglock_udp::{Client, ClientError, ClientFuture, KvClient, Swapped, TypedClient};
 
 use crate::bytes;
 use crate::cluster::Cluster;
-use crate::common::TIMEOUT;
+use crate::common::{TIMEOUT, client_config};
 use crate::executor::block_on;
 
 fn await_all<T>(futures: impl IntoIterator<Item = ClientFuture<T>>) -> Vec<T> {
@@ -27,7 +25,7 @@ fn await_all<T>(futures: impl IntoIterator<Item = ClientFuture<T>>) -> Vec<T> {
 /// A client whose only server never answers.
 fn unanswered_client() -> (KvClient, UdpSocket) {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let mut config = ClientConfig::new(1, [(NodeId(1), silent.local_addr().unwrap())]);
+    let mut config = client_config(1, [(NodeId(1), silent.local_addr().unwrap())]);
     (config.timeout, config.patience) = (100 * TIMEOUT, 200 * TIMEOUT);
     (KvClient::connect(config).unwrap(), silent)
 }

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock_udp::{UdpConfig, UdpTransport};
+use biglock_udp::{ClientConfig, UdpConfig, UdpTransport};
 
 /// The limit for every wait; only a test that hangs reaches it.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,9 +27,26 @@ pub fn socket() -> UdpSocket {
     socket
 }
 
-/// A transport with the default configuration.
+/// The default configuration of a node without keys, whose datagrams a test can read and forge.
+pub fn udp_config(id: NodeId, cluster: u64, listen: SocketAddr) -> UdpConfig {
+    let mut config = UdpConfig::new(id, cluster, listen);
+    config.insecure = true;
+    config
+}
+
+/// The default configuration of a client without keys.
+pub fn client_config(
+    cluster: u64,
+    servers: impl IntoIterator<Item = (NodeId, SocketAddr)>,
+) -> ClientConfig {
+    let mut config = ClientConfig::new(cluster, servers);
+    config.insecure = true;
+    config
+}
+
+/// A transport with the default configuration, and without keys.
 pub fn bind(id: u64, cluster: u64) -> UdpTransport {
-    UdpTransport::bind(UdpConfig::new(NodeId(id), cluster, loopback())).unwrap()
+    UdpTransport::bind(udp_config(NodeId(id), cluster, loopback())).unwrap()
 }
 
 /// The addresses of the nodes from 1 on.

@@ -368,7 +368,7 @@ fn nodes_and_commands_share_a_key_file() {
     let servers = format!("--servers=1={at}");
     run(&["get", "a", &servers, "--timeout-ms=200"])
         .exited_with(6, &["no node responded", "the keys are correct"]);
-    run(&["get", "a", &servers, &short]).failed_with(&["key 1 has 6 characters", "openssl rand"]);
+    run(&["get", "a", &servers, &short]).failed_with(&["key 1 has 6 characters", "biglock keygen"]);
     let status = run(&["status", at, &good, "--timeout-ms=30000"]);
     assert!(status.stdout.contains("not authenticated"), "{status:?}");
 

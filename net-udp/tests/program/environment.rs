@@ -125,6 +125,7 @@ fn the_status_names_each_voter_and_learner_that_has_no_line() {
     let cluster = Cluster::start(2);
     let three = cluster.node(3, 2, &["--join"]);
     let mut config = ClientConfig::new(1, []);
+    config.insecure = true;
     let addresses = cluster.addresses[..2].iter();
     config.addresses = addresses.map(|at| at.parse().expect("valid")).collect();
     (config.timeout, config.patience) = (Duration::from_secs(30), Duration::from_secs(60));

@@ -23,7 +23,9 @@ fn a_hung_follower_is_removed_although_the_backlog_is_full() {
             config.election_timeout_min = Duration::from_secs(timeout_secs);
             config.election_timeout_max = Duration::from_secs(2 * timeout_secs);
             (config.check_quorum, config.max_unapplied_bytes) = (false, 4096);
-            let transport = UdpTransport::bind(UdpConfig::new(NodeId(id), 1, address(id)))
+            let mut udp = UdpConfig::new(NodeId(id), 1, address(id));
+            udp.insecure = true;
+            let transport = UdpTransport::bind(udp)
                 .unwrap()
                 .with_peers([1, 2].map(|id| (NodeId(id), address(id))).into())
                 .with_reader(kv_reader(store.clone()));

@@ -18,6 +18,7 @@ mod foreign_files;
 mod full_backlog;
 mod host_names;
 mod identity;
+mod keys;
 mod largest_values;
 mod log_lines;
 mod lost_leader;

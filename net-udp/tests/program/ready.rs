@@ -147,7 +147,9 @@ impl StateMachine for SlowToLoad {
 fn start_own_service(cluster: &Cluster, gate: Receiver<()>) -> Node {
     let at = |id: u64| cluster.addresses[id as usize - 1].parse().unwrap();
     let peers = BTreeMap::from([1, 3].map(|id| (NodeId(id), at(id))));
-    let transport = UdpTransport::bind(UdpConfig::new(NodeId(2), 1, at(2))).unwrap();
+    let mut udp = UdpConfig::new(NodeId(2), 1, at(2));
+    udp.insecure = true;
+    let transport = UdpTransport::bind(udp).unwrap();
     let storage = DiskStorage::open(cluster.data(2), 2).unwrap();
     let mut config = Config::new(2, [1, 2, 3]);
     config.election_timeout_min *= 1000;

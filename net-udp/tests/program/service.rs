@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
-use biglock_launcher::{Process, Signal};
+use biglock_launcher::{Process, Signal, isolated_command};
 
 use crate::cluster::Cluster;
 use crate::process::{Ended, Program, biglock, run, until};
@@ -47,7 +47,7 @@ fn a_node_serves_and_stops_while_its_output_is_full() {
 #[test]
 fn a_node_under_nohup_outlives_its_terminal() {
     let (node, servers) = single_node();
-    let mut command = Command::new("nohup");
+    let mut command = isolated_command("nohup");
     let node = Program::start(command.arg(env!("CARGO_BIN_EXE_biglock")).args(node));
     node.line(&["started"]);
     node.signal(Signal::HUP);
@@ -157,7 +157,7 @@ fn the_unit_restarts_a_node_that_cannot_write() {
     let cluster = Cluster::reserve(1);
     let node = cluster.command(1, &cluster.servers(1));
     biglock_launcher::init_new_directory(&node).expect("a data directory");
-    let mut shell = Command::new("sh");
+    let mut shell = isolated_command("sh");
     shell.args(["-c", "trap '' XFSZ; ulimit -f 0; exec \"$0\" \"$@\""]);
     let ended = Program::start(shell.arg(node.get_program()).args(node.get_args())).ended();
     ended.failed_with(&["File too large"]);

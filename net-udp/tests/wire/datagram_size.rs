@@ -112,6 +112,7 @@ fn message(body: Body) -> Message {
 
 fn transport(max_datagram: usize) -> UdpTransport {
     let mut config = UdpConfig::new(NodeId(1), CLUSTER, "127.0.0.1:0".parse().unwrap());
+    config.insecure = true;
     config.max_datagram = max_datagram;
     UdpTransport::bind(config).unwrap()
 }
@@ -154,6 +155,7 @@ fn a_message_with_the_maximum_payload_fits() {
 fn an_invalid_max_datagram_is_refused() {
     for wrong in [0, 1, 1000, MAX_DATAGRAM + 1] {
         let mut config = UdpConfig::new(NodeId(1), CLUSTER, "127.0.0.1:0".parse().unwrap());
+        config.insecure = true;
         config.max_datagram = wrong;
         let error = UdpTransport::bind(config).err().unwrap().to_string();
         assert!(

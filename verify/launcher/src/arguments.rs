@@ -7,10 +7,14 @@ use std::process::Command;
 
 /// Returns a command for `program`, which is the binary or a shell that runs it. The command does
 /// not inherit the variables with which the user may have selected a cluster of their own.
+///
+/// The command may run without keys. A variable allows that, because the client commands of the
+/// previous release reject `--insecure`.
 pub fn isolated_command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env_remove("BIGLOCK_SERVERS");
     command.env_remove("BIGLOCK_KEY_FILE");
+    command.env("BIGLOCK_INSECURE", "1");
     command
 }
 

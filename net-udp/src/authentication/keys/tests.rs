@@ -91,3 +91,64 @@ fn the_advice_on_permissions_also_works_for_a_process_that_does_not_own_the_file
         }
     }
 }
+
+#[test]
+fn each_generated_key_is_new() {
+    let [first, second] = [(); 2].map(|()| Keys::generate().unwrap().ring());
+    assert!(first != second);
+}
+
+#[test]
+fn only_one_of_several_concurrent_calls_creates_a_key_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, start) = (&folder.path().join("keys"), &std::sync::Barrier::new(4));
+    let create = || {
+        start.wait();
+        Keys::create(file)
+    };
+    let results = std::thread::scope(|scope| {
+        let threads = [(); 4].map(|()| scope.spawn(create));
+        threads.map(|thread| thread.join().unwrap())
+    });
+    let mut created = Vec::new();
+    for result in results {
+        match result {
+            Ok(keys) => created.push(keys.ring()),
+            Err(why) => assert!(why.to_string().contains("already exists"), "{why}"),
+        }
+    }
+    assert!(created == [Keys::read(file).unwrap().ring()]);
+    assert_eq!(folder.path().read_dir().unwrap().count(), 1);
+}
+
+#[test]
+fn an_error_shows_a_path_but_not_a_key_in_its_place() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path().display();
+    let errors = |path: &str| {
+        let error = Keys::read(path).unwrap_err();
+        format!("{error} {error:?}")
+    };
+    let base64 = "/kQ3v/Zr8Lw+Xn5T/pB2mHs7Yc1Dg9Fj";
+    for key in [OLD, base64, "correct.horse.battery.staple.2027"] {
+        for path in [
+            key.into(),
+            format!("\"{key}\"\r"),
+            format!("KEY={key}"),
+            format!("# see /etc/keys\n{key}\n{NEW}\n# see /etc/keys"),
+        ] {
+            assert!(!errors(&path).contains(&key[8..20]), "{path}");
+        }
+    }
+    assert!(!errors(&format!("{folder}/{OLD}")).contains(OLD));
+    let error = Keys::create(base64).unwrap_err();
+    assert!(!format!("{error} {error:?}").contains(&base64[8..20]));
+    for path in [
+        "missing.keys".into(),
+        "/missing/secrets/biglock/production-cluster.keys".into(),
+        format!("{folder}/Missing/Secrets/Biglock/ProductionCluster.keys"),
+    ] {
+        let error = Keys::read(&path).unwrap_err().to_string();
+        assert!(error.contains(&path), "{error}");
+    }
+}

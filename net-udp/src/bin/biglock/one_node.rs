@@ -19,8 +19,8 @@ pub struct Flags {
     /// The address that the node listens on, e.g. 127.0.0.1:7001
     #[arg(value_parser = address)]
     addr: Option<NodeAddress>,
-    /// The node's own configuration file, which supplies its address, cluster number and key file;
-    /// the other arguments override it
+    /// The node's own configuration file, which supplies its address, cluster number, key file and
+    /// `insecure`; the other arguments override it
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The cluster number; must match `biglock node --cluster` [default: 1]
@@ -30,9 +30,17 @@ pub struct Flags {
     /// $BIGLOCK_KEY_FILE]
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
+    /// Without a key file, send plain text, for a cluster that has no keys. `status` sends no user
+    /// data, and does not need this flag [default: true if $BIGLOCK_INSECURE is 1]
+    #[arg(long)]
+    insecure: bool,
 }
 
 impl Flags {
+    fn takes_keys_from_variable(&self) -> bool {
+        self.key_file.is_none() && self.config.is_none()
+    }
+
     /// Whether the flags select one node.
     pub fn name_a_node(&self) -> bool {
         self.addr.is_some() || self.config.is_some()
@@ -40,7 +48,7 @@ impl Flags {
 
     /// If no node has answered, says where the keys came from, unless the command line shows that.
     pub fn explain_silence(&self, error: &anyhow::Error) {
-        if self.key_file.is_none() && self.config.is_none() {
+        if self.takes_keys_from_variable() {
             environment::explain_silence(error);
         }
     }
@@ -83,6 +91,9 @@ pub struct OneNode {
     /// The ID that the node must have, if the address is from a file that has one.
     id: Option<NodeId>,
     key_file: Option<PathBuf>,
+    takes_keys_from_variable: bool,
+    /// Whether the flags or the file allow plain text.
+    pub insecure: bool,
 }
 
 /// A node's replies to the status queries.
@@ -107,10 +118,7 @@ impl OneNode {
     pub fn new(flags: &Flags) -> anyhow::Result<OneNode> {
         let file = match &flags.config {
             Some(path) => toml_file::read(path)?.0,
-            None => NodeOptions {
-                key_file: environment::key_file(),
-                ..NodeOptions::default()
-            },
+            None => NodeOptions::default(),
         };
         let listen = file.listen.filter(|at| at.port() != 0);
         let listen = listen.map(|at| this_machine::address_of(at).into());
@@ -123,11 +131,16 @@ impl OneNode {
             cluster: flags.cluster.or(file.cluster).unwrap_or(1),
             id: file.id.filter(|_| flags.addr.is_none()).map(NodeId),
             key_file: flags.key_file.clone().or(file.key_file),
+            takes_keys_from_variable: flags.takes_keys_from_variable(),
+            insecure: flags.insecure || file.insecure,
         })
     }
 
     /// Reads the key file. Call this once, because the file may be a pipe.
     pub fn read_keys(&self) -> anyhow::Result<Option<Keys>> {
+        if self.takes_keys_from_variable {
+            return environment::keys();
+        }
         Ok(self.key_file.as_ref().map(Keys::read).transpose()?)
     }
 

@@ -11,7 +11,7 @@ use crate::client::pause;
 use crate::errors::Negative;
 use crate::one_node::{self, Answers, OneNode};
 use crate::status::details;
-use crate::value_parsers;
+use crate::{access, value_parsers};
 
 /// How long a single check waits for each answer.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -41,6 +41,9 @@ pub struct Args {
 pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let (node, clock) = (OneNode::new(&args.node)?, Clock::monotonic());
     let keys = node.read_keys()?;
+    if keys.is_none() {
+        access::check_client_without_keys(node.insecure)?;
+    }
     let until = clock.now() + Duration::from_millis(args.timeout_ms.unwrap_or(0));
     loop {
         let wait = until.since(clock.now()).max(PATIENCE);
@@ -63,7 +66,7 @@ fn check(node: &OneNode, keys: Option<&Keys>, wait: Duration) -> anyhow::Result<
     let id = before.report.status.id;
     let mut config = ClientConfig::new(node.cluster, [(id, before.at)]);
     (config.timeout, config.patience) = (wait, config.patience.max(2 * wait));
-    config.keys = keys.cloned();
+    (config.keys, config.insecure) = (keys.cloned(), keys.is_none());
     let has_caught_up = Client::connect(config)?.members_at(id).is_ok();
     let after = node.query(keys, wait)?;
     check_status(&after)?;

@@ -47,11 +47,13 @@ use crate::client::threads::{ManualThreads, Work};
 ///
 /// ```no_run
 /// use biglock::NodeId;
-/// use biglock_udp::{ClientConfig, KvClient};
+/// use biglock_udp::{ClientConfig, Keys, KvClient};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let servers = [(NodeId(1), "10.0.0.1:4000".parse()?), (NodeId(2), "10.0.0.2:4000".parse()?)];
-/// let client = KvClient::connect(ClientConfig::new(7, servers))?;
+/// let mut config = ClientConfig::new(7, servers);
+/// config.keys = Some(Keys::read("biglock.keys")?);
+/// let client = KvClient::connect(config)?;
 /// client.append("log", "one line\n")?; // exactly once
 /// println!("{:?}", client.get("log")?); // linearizable
 /// # Ok(())
@@ -121,7 +123,8 @@ impl Client {
     /// Creates a client with one socket. Sends nothing, and starts no thread.
     ///
     /// # Errors
-    /// If the configuration is invalid, or the socket cannot be opened.
+    /// If the configuration is invalid or has neither [`keys`](ClientConfig::keys) nor
+    /// [`insecure`](ClientConfig::insecure), or if the socket cannot be opened.
     pub fn connect(config: ClientConfig) -> Result<Client, ClientError> {
         Client::over(config.clone(), ClientSystem::real(config))
     }

@@ -38,6 +38,7 @@ fn at(port: u16) -> SocketAddr {
 /// Node 1. The hosts are the nodes from 2 on.
 fn bind(system: impl System + 'static, hosts: &[&str]) -> UdpTransport {
     let mut config = UdpConfig::new(NodeId(1), 1, at(0));
+    config.insecure = true;
     let hosts = hosts.iter().map(|host| host.parse().unwrap());
     config.hosts = (2..).map(NodeId).zip(hosts).collect();
     let mut transport = UdpTransport::bind(config).unwrap();

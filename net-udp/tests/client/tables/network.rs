@@ -321,7 +321,12 @@ impl Network {
         Network::with_seeded_client(nodes, config, 1)
     }
 
-    pub fn with_seeded_client(nodes: Nodes, config: ClientConfig, seed: u64) -> (Network, Client) {
+    pub fn with_seeded_client(
+        nodes: Nodes,
+        mut config: ClientConfig,
+        seed: u64,
+    ) -> (Network, Client) {
+        config.insecure = true;
         let mut site = Site {
             nodes,
             random: Rng::with_seed(1),

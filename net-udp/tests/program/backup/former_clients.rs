@@ -21,6 +21,7 @@ fn clients(cluster: &Cluster, timeout: Duration) -> Vec<KvClient> {
         let addresses = cluster.addresses.iter().take(3);
         let addresses = addresses.map(|address| address.parse::<SocketAddr>().expect("an address"));
         let mut config = ClientConfig::new(1, (1..).map(NodeId).zip(addresses));
+        config.insecure = true;
         (config.timeout, config.patience) = (timeout, Duration::from_secs(3600));
         let client = KvClient::connect(config).expect("a client");
         let mut written = (0..30).filter(|_| client.put("earlier", "x").is_ok());

@@ -219,6 +219,7 @@ impl SharedSite {
     pub fn client(&self, timeout: Duration) -> Client {
         let servers = (1..=5).map(NodeId).zip((0..5).map(address));
         let mut config = ClientConfig::new(1, servers);
+        config.insecure = true;
         config.timeout = timeout;
         let clock = self.lock().network.clock();
         let system = ClientSystem::with_one_socket(self.clone(), (address(CLIENT), 1), clock);

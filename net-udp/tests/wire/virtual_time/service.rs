@@ -53,6 +53,7 @@ impl Service {
         })));
         let system = ClientSystem::with_one_socket(service.clone(), (address(CLIENT), 1), clock);
         let mut config = ClientConfig::new(1, [(NodeId(1), address(NODE))]);
+        config.insecure = true;
         config.offload = offload;
         (service, Client::over(config, system).unwrap())
     }

@@ -7,19 +7,21 @@ use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
 
 use biglock::{BoxError, Bytes, Config, DiskStorage, Node, NodeId};
-use biglock_udp::{Client, ClientConfig, UdpConfig, UdpTransport};
+use biglock_udp::{Client, ClientConfig, Keys, UdpConfig, UdpTransport};
 use notes::{Notes, Reader};
 
 /// The cluster number, which separates clusters that share a network.
 const CLUSTER: u64 = 1;
 
-const USAGE: &str = "usage: notes init ID FOLDER         create a node's directory, once
+const USAGE: &str = "usage: notes keygen FILE            create the cluster's key file, once
+       notes init ID FOLDER         create a node's directory, once
        notes node NODES ID FOLDER   run a node
        notes join NODES ID FOLDER   run a node that waits to be added
        notes add NODES TEXT         add a note, and print its number
        notes get NODES NUMBER       print a note
        notes count NODES            print the number of notes
 NODES has the addresses of the nodes 1, 2, ..., such as 127.0.0.1:7001,127.0.0.1:7002.
+The variable NOTES_KEYS names the key file.
 The variable SNAPSHOT_AFTER_BYTES sets the size of the log that causes a snapshot.";
 
 type Addresses = BTreeMap<NodeId, SocketAddr>;
@@ -36,6 +38,10 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &[&str]) -> Result<(), BoxError> {
+    if let ["keygen", file] = arguments {
+        Keys::create(file)?;
+        return Ok(());
+    }
     if let ["init", id, folder] = arguments {
         let id: u64 = id.parse().map_err(|_| USAGE)?;
         DiskStorage::create(Path::new(folder).join("log"), id)?;
@@ -49,7 +55,9 @@ fn run(arguments: &[&str]) -> Result<(), BoxError> {
         let invalid = |_| format!("{address:?} is no address\n{USAGE}");
         addresses.insert(NodeId(id), address.parse().map_err(invalid)?);
     }
-    let client = || Client::connect(ClientConfig::new(CLUSTER, addresses.clone()));
+    let mut config = ClientConfig::new(CLUSTER, addresses.clone());
+    config.keys = Some(keys()?);
+    let client = || Client::connect(config);
     let answer = match (*verb, rest) {
         ("node" | "join", [id, folder]) => {
             let id: u64 = id.parse().map_err(|_| USAGE)?;
@@ -70,6 +78,10 @@ fn run(arguments: &[&str]) -> Result<(), BoxError> {
     Ok(())
 }
 
+fn keys() -> Result<Keys, BoxError> {
+    Ok(Keys::read(std::env::var_os("NOTES_KEYS").ok_or(USAGE)?)?)
+}
+
 /// Runs a node until it fails.
 fn serve(mut config: Config, addresses: Addresses, folder: &Path) -> Result<(), BoxError> {
     if let Ok(bytes) = std::env::var("SNAPSHOT_AFTER_BYTES") {
@@ -83,7 +95,9 @@ fn serve(mut config: Config, addresses: Addresses, folder: &Path) -> Result<(), 
     let database = folder.join("notes.sqlite");
     let notes = Notes::open(&database)?;
     let reader = Mutex::new(Reader::open(&database)?);
-    let transport = UdpTransport::bind(UdpConfig::new(id, CLUSTER, own))?
+    let mut udp = UdpConfig::new(id, CLUSTER, own);
+    udp.keys = Some(keys()?);
+    let transport = UdpTransport::bind(udp)?
         .with_peers(addresses)
         .with_reader(move |question| {
             let reader = reader.lock().unwrap_or_else(PoisonError::into_inner);

@@ -178,7 +178,9 @@ impl Load {
             for key in 0..self.shared.keys {
                 // Use a new client for each read. A client learns of the other nodes from its first
                 // reply, and might then read from them instead.
-                let kv = KvClient::connect(ClientConfig::new(CLUSTER, [server]))?;
+                let mut config = ClientConfig::new(CLUSTER, [server]);
+                config.insecure = true;
+                let kv = KvClient::connect(config)?;
                 let command = Command::get(round.key(key));
                 let client = READERS + u64::from(node);
                 let result = self.shared.run(round, client, &kv, &command);
@@ -239,6 +241,7 @@ impl Round {
 
     fn connect(&self) -> KvClient {
         let mut config = ClientConfig::new(CLUSTER, self.servers.clone());
+        config.insecure = true;
         config.timeout = TIMEOUT;
         KvClient::connect(config).expect("the configuration is valid")
     }

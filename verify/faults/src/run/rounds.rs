@@ -439,6 +439,7 @@ impl Run {
     /// Creates a client of all running nodes.
     pub(super) fn client(&self, timeout: Duration) -> anyhow::Result<KvClient> {
         let mut config = ClientConfig::new(CLUSTER, servers(self.cluster.running()));
+        config.insecure = true;
         config.timeout = timeout;
         Ok(KvClient::connect(config)?)
     }

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use anyhow::Context;
 use biglock::{Config, NodeId};
-use biglock_udp::ClientConfig;
+use biglock_udp::{ClientConfig, Keys};
 use crossbeam_channel::{Receiver, Sender};
 use fastrand::Rng;
 use tempfile::TempDir;
@@ -18,6 +18,9 @@ use super::process::{Event, Incarnation, Process};
 use crate::election_options::ElectionOptions;
 use crate::node::init;
 
+/// The name of the key file in the temporary directory.
+const KEY_FILE: &str = "keys";
+
 /// The demo's nodes and their temporary directory. Fields drop in order, so the processes are
 /// killed and reaped before the directory is removed. If the demo itself is killed, the nodes see
 /// their standard input close, stop, and remove the directory themselves.
@@ -26,6 +29,7 @@ pub struct Cluster {
     program: PathBuf,
     /// The cluster number. It keeps surviving nodes of an earlier demo from disturbing this one.
     number: u64,
+    keys: Keys,
     elections: ElectionOptions,
     events: Sender<Event>,
     received: Receiver<Event>,
@@ -66,6 +70,7 @@ impl Cluster {
             nodes: nodes.collect(),
             program: std::env::current_exe().context("cannot find the path of this program")?,
             number: u64::from(std::process::id()),
+            keys: Keys::create(folder.path().join(KEY_FILE))?,
             elections: args.elections,
             events,
             received,
@@ -75,11 +80,10 @@ impl Cluster {
 
     /// The configuration for clients of this cluster.
     pub fn client(&self) -> ClientConfig {
-        let servers = self.nodes.iter();
-        ClientConfig::new(
-            self.number,
-            servers.map(|(&id, node)| (NodeId(id), node.addr)),
-        )
+        let servers = self.nodes.iter().map(|(&id, node)| (NodeId(id), node.addr));
+        let mut config = ClientConfig::new(self.number, servers);
+        config.keys = Some(self.keys.clone());
+        config
     }
 
     /// The channel that receives the events of all node processes.
@@ -116,6 +120,8 @@ impl Cluster {
             .arg(format!("--listen={}", node.addr))
             .arg(format!("--peers={}", peers.join(",")))
             .arg(format!("--seed={}", node.seeds.u64(..)))
+            .arg("--key-file")
+            .arg(self.folder.path().join(KEY_FILE))
             .arg("--data")
             .arg(data(self.folder.path(), id))
             .args(["--events", "--exit-with-stdin", "--scratch"])

@@ -10,8 +10,8 @@ use biglock::{Config, DiskStorage, Outside};
 use super::plausibility;
 use super::settings::{self, Settings, StorageKind};
 use crate::errors::report_success;
-use crate::new_folder;
 use crate::output::{note, print_line};
+use crate::{access, new_folder};
 
 // The help text is in `main.rs`, where it overrides that of the flattened arguments.
 #[derive(Debug, clap::Args)]
@@ -37,6 +37,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     create(&settings.config, folder)?;
     for warning in warnings {
         note(format_args!("{warning}"));
+    }
+    // This command opens no socket, so the keys may be installed later.
+    if let Err(why) = access::check_node(&settings) {
+        note(format_args!("the node will not start yet: {why}"));
     }
     report_success(|| {
         let (id, folder) = (settings.config.id, folder.display());

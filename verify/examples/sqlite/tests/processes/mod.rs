@@ -7,7 +7,14 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock_udp::{Client, ClientConfig};
+use biglock_udp::{Client, ClientConfig, Keys};
+
+/// The key file of all tests. The first test that needs it creates it.
+fn key_file() -> &'static str {
+    let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/notes.keys");
+    Keys::create(file).or_else(|_| Keys::read(file)).unwrap();
+    file
+}
 
 /// A running node. Dropping it kills the process.
 pub struct Process(pub Child);
@@ -31,6 +38,7 @@ impl Process {
         let child = Command::new(env!("CARGO_BIN_EXE_notes"))
             .args([verb, &nodes.join(","), &id.to_string()])
             .arg(folder)
+            .env("NOTES_KEYS", key_file())
             .env("SNAPSHOT_AFTER_BYTES", snapshot_after_bytes.to_string())
             .stdout(Stdio::piped())
             .spawn();
@@ -63,5 +71,6 @@ pub fn client(nodes: &[SocketAddr], ids: impl IntoIterator<Item = usize>) -> Cli
     let servers = ids.into_iter().map(|id| (NodeId(id as u64), nodes[id - 1]));
     let mut config = ClientConfig::new(1, servers);
     (config.timeout, config.patience) = (Duration::from_secs(120), Duration::from_secs(600));
+    config.keys = Some(Keys::read(key_file()).unwrap());
     Client::connect(config).unwrap()
 }

@@ -49,7 +49,8 @@ pub(super) struct Caller {
 }
 
 /// Creates a production client on the fake system. All clients get the same address and port.
-fn new_client(system: &FakeSystem, config: ClientConfig, seed: u64) -> Client {
+fn new_client(system: &FakeSystem, mut config: ClientConfig, seed: u64) -> Client {
+    config.insecure = true;
     let (socket, clock) = ((address(CLIENT), seed), system.state().site.clock.clone());
     let surroundings = ClientSystem::with_one_socket(system.clone(), socket, clock);
     Client::over(config, surroundings).expect("the configuration is valid")

@@ -102,9 +102,10 @@ impl Program {
 
     pub(super) fn with_config(
         world: &World,
-        config: ClientConfig,
+        mut config: ClientConfig,
         threads: usize,
     ) -> (Program, Client) {
+        config.insecure = true;
         set_spawn_limit(Some(threads));
         let system = FakeSystem::new();
         let client = Client::over(config, system.for_client()).expect("the config is valid");
