@@ -13,6 +13,7 @@ use tempfile::{Builder, NamedTempFile};
 
 use super::error::BackupError;
 use super::format::{BackupInfo, Blocks};
+use crate::disk_parts::sync_with_ancestors;
 
 /// The number of bytes between fsyncs. Without regular fsyncs, the OS would flush hundreds of
 /// megabytes at once, and stall any node that uses the same disk.
@@ -91,7 +92,9 @@ fn publish(mut partial: NamedTempFile, target: &Path) -> Result<(), BackupError>
     let renamed = partial.persist_noclobber(target).map(drop);
     let renamed = renamed.or_else(|_| reserve_and_rename(&path, target));
     renamed.map_err(|why| kept(&path, "create", why))?;
-    sync_folder_of(&path).map_err(|why| kept(target, "fsync the directory of", why))
+    // The directory may be new too, as after `mkdir -p`.
+    let synced = sync_folder_of(&path).and_then(|()| sync_with_ancestors(target));
+    synced.map_err(|why| kept(target, "fsync the directory of", why))
 }
 
 /// Renames a file without overwriting a backup that another process has just completed. It first

@@ -98,6 +98,49 @@ fn a_rename_is_no_copy_but_an_earlier_version_written_over_the_files_is() {
     assert!(is_copy(&renamed));
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_copy_of_a_running_node_is_recognised_when_it_is_written_back_after_a_stop() {
+    let (original, saved) = (filled(), folder());
+    let mut storage = open(original.path(), 1);
+    copy_files(original.path(), saved.path());
+    if !pass_a_tick() {
+        return;
+    }
+    write(&mut storage, &Batch::new(state(3, None)));
+    drop(storage);
+    copy_files(saved.path(), original.path());
+    assert!(is_copy(original.path()) && is_copy(original.path()));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn copies_are_recognised_although_the_place_file_cannot_be_written() {
+    let original = filled();
+    if !pass_a_tick() {
+        return;
+    }
+    for is_deleted in [false, true] {
+        let (moved, copy) = (folder(), folder());
+        copy_files(original.path(), moved.path());
+        if is_deleted {
+            fs::remove_file(moved.path().join("biglock.place")).unwrap();
+        }
+        let obstacle = moved.path().join("place.new");
+        fs::create_dir(&obstacle).unwrap();
+        let (mut storage, mut batch) = (open(moved.path(), 1), Batch::new(state(3, None)));
+        assert_eq!(load(&mut storage).is_copy, !is_deleted);
+        batch.confirms_copy = true;
+        write(&mut storage, &batch);
+        fs::remove_dir(&obstacle).unwrap();
+        copy_files(moved.path(), copy.path());
+        assert!(is_copy(copy.path()));
+        // The stop makes up for the failed write.
+        drop(storage);
+        assert!(!is_copy(moved.path()));
+    }
+}
+
 /// A directory that has been written to, and whose cluster has these voters.
 fn of_cluster(voters: &[u64]) -> tempfile::TempDir {
     let folder = folder();

@@ -1,10 +1,9 @@
-//! Creates directories durably, so that a power failure cannot remove one that already holds data.
+//! Makes paths durable, so that a power failure cannot remove a directory that already holds data.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use super::file_lock::LOCK;
 use super::files::file_id;
 
 /// Creates one folder, which is private to its owner.
@@ -28,10 +27,7 @@ pub(super) fn make(folder: &Path, sync: SyncFolder<'_>) -> io::Result<()> {
         // The last ancestor of a relative path is the empty path, meaning the working directory.
         .take_while(|path| !path.as_os_str().is_empty() && !path.is_dir())
         .collect();
-    // The lock file is created after this function has succeeded, so it marks a durable path.
-    if !folder.join(LOCK).exists() {
-        sync_ancestors(missing.last().map_or(folder, |first| above(first)), sync)?;
-    }
+    sync_ancestors(missing.last().map_or(folder, |first| above(first)), sync)?;
     for path in missing.into_iter().rev() {
         match create_private(path) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
@@ -57,28 +53,40 @@ fn sync_parent(folder: &Path, sync: SyncFolder<'_>) -> io::Result<()> {
     }
 }
 
-/// Fsyncs the ancestors of an existing directory, within its file system. The directory may have
-/// just been created without an fsync, by `mkdir -p` or by a process that was killed.
+/// Fsyncs a file that may have been written or copied without an fsync, and the directories that
+/// lead to it. Does nothing on Windows, or if `path` is not a regular file.
+///
+/// # Errors
+/// If an fsync fails. It is no error if this user or the file system cannot run one at all.
+pub fn sync_with_ancestors(path: &Path) -> io::Result<()> {
+    if !path.is_file() {
+        return Ok(());
+    }
+    if_possible(sync(path))?;
+    sync_ancestors(path, &mut sync)
+}
+
+/// Passes on the result of an fsync, unless the error means that this process cannot run one.
+fn if_possible(synced: io::Result<()>) -> io::Result<()> {
+    use ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    match synced.as_ref().map_err(io::Error::kind) {
+        Err(InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported) => Ok(()),
+        _ => synced,
+    }
+}
+
+/// Fsyncs the ancestors of an existing path, within its file system. The path may have just been
+/// created without an fsync, by `mkdir -p`, `cp`, `mv`, or a process that was killed.
 ///
 /// Skips ancestors that this process cannot fsync, because a node needs no access to them.
 fn sync_ancestors(folder: &Path, sync: SyncFolder<'_>) -> io::Result<()> {
-    use ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
-    const SKIPPED: [ErrorKind; 4] = [
-        InvalidInput,
-        PermissionDenied,
-        ReadOnlyFilesystem,
-        Unsupported,
-    ];
     let Ok(folder) = folder.canonicalize() else {
         return Ok(());
     };
     let device = |path: &Path| file_id(path).ok().map(|(device, _)| device);
     let (own, ancestors) = (device(&folder), folder.ancestors().skip(1));
     for path in ancestors.take_while(|path| device(path) == own) {
-        match sync(path) {
-            Err(error) if SKIPPED.contains(&error.kind()) => {}
-            synced => synced?,
-        }
+        if_possible(sync(path))?;
     }
     Ok(())
 }
@@ -106,11 +114,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_path_of_an_unused_directory_is_made_durable() {
+    fn the_path_of_a_new_or_copied_directory_is_made_durable() {
         for existing in ["", "a", "a/b", "a/b/data"] {
             let temporary = tempfile::tempdir().unwrap();
             let root = temporary.path().canonicalize().unwrap();
             fs::create_dir_all(root.join(existing)).unwrap();
+            // A copy has a lock file too, so that file proves nothing.
+            fs::write(root.join(existing).join("lock"), "").unwrap();
             let mut synced = Vec::new();
             let mut sync = |path: &Path| {
                 synced.push(path.to_owned());

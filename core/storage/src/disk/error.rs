@@ -38,6 +38,14 @@ pub(crate) fn unwritable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError 
     }
 }
 
+/// The error for a failed fsync at startup. Linux reports the failure only once, so a later start
+/// can succeed although the data has not reached the disk.
+pub(super) fn unsynced(file: &Path) -> impl Fn(io::Error) -> StorageError {
+    let remedy = "check that the disk has room and is sound. If the directory is a fresh copy, \
+        keep the original, and copy it again before you start the node";
+    move |cause| failed("fsync", file, cause, remedy)
+}
+
 /// The error for a failed snapshot write. The incomplete file is deleted, so a full disk is
 /// reported as a harmless `no_room` error.
 pub(super) fn unsaved(file: &Path) -> impl Fn(io::Error) -> StorageError {

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use biglock::backup::{self, BackupInfo, RestoreOptions};
+use biglock::disk_parts::sync_with_ancestors;
 use biglock::{DiskStorage, NodeId};
 
 use crate::new_folder::{self, NewFolder, NewTerms};
@@ -61,6 +62,10 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let input = input.with_context(|| cannot("read"))?;
     let Some((id, into)) = args.id.map(NodeId).zip(args.into.as_deref()) else {
         let last = backup::verify(input).with_context(|| cannot("use"))?.last;
+        // The file may be a fresh copy, whose original the operator deletes after this check.
+        if !is_piped {
+            sync_with_ancestors(&args.file).with_context(|| cannot("fsync"))?;
+        }
         let (index, term) = (last.index, last.term);
         print_line(format_args!(
             "{name}: undamaged, to entry {index} of {term}"

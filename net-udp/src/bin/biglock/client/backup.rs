@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use biglock::backup::{self, BackupError, BackupInfo};
+use biglock::disk_parts::sync_with_ancestors;
 use biglock::{NodeId, Position};
 use biglock_udp::ClientError;
 use indicatif::DecimalBytes;
@@ -112,7 +113,12 @@ fn pipe(input: impl Read) -> Result<BackupInfo, BackupError> {
         failure: None,
     };
     let checked = backup::verify(&mut tee);
-    match tee.failure.or_else(|| io::stdout().flush().err()) {
+    let finish = || {
+        io::stdout().flush()?;
+        // The shell may have redirected the output to a file.
+        sync_with_ancestors(Path::new("/dev/stdout"))
+    };
+    match tee.failure.or_else(|| finish().err()) {
         None => checked,
         Some(source) => Err(BackupError::Output {
             path: "standard output".into(),
