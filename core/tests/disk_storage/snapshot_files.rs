@@ -6,7 +6,11 @@ use std::{fs, io};
 
 use biglock::kv::{Command, KvStore};
 use biglock::raft::{Identity, SnapshotHead, StorageId, Stored};
-use biglock::{Clock, Config, DiskStorage, LocalNetwork, StartError, Storage, WithSnapshotFiles};
+use biglock::{
+    Batch, Clock, Config, DiskStorage, LocalNetwork, Members, NodeId, Outside, Snapshot,
+    StartError, Storage, StorageError, Time, WithSnapshotFiles,
+};
+use biglock_doubles::data_folder::{entry, snapshot, state};
 use biglock_doubles::manual_time::tick;
 use biglock_doubles::watchdog::start_node;
 use biglock_doubles::{HookedStorage, SharedStorage};
@@ -80,6 +84,80 @@ fn a_folder_that_does_not_fit_is_refused_and_keeps_its_files() {
     let open = with_files(&log, &own);
     assert!(refusal(&log, &own).contains("is in use"));
     assert_eq!(run(open, "b").unwrap(), "ab");
+}
+
+/// A storage with two entries, in a cluster with these initial members.
+fn log_of(members: &[u64]) -> SharedStorage {
+    let founders = Members::voting(members.iter().copied().map(NodeId));
+    let stored = Stored::new(state(1, None)).with_founders(Some(founders));
+    SharedStorage::new(stored.with_entries([entry(1, "a"), entry(1, "b")]))
+}
+
+/// A snapshot up to `index`, whose log time is `later` nanoseconds after that of those entries.
+fn taken(index: u64, later: u64) -> Batch {
+    let time = Time::from_nanos(entry(1, "").time.as_nanos() + later);
+    Batch::new(state(1, None)).with_snapshot(Snapshot {
+        time,
+        ..snapshot(1, index, "data")
+    })
+}
+
+/// Loads the storage, and writes a batch. With `crashes`, only the snapshot's file is written.
+fn record(log: &SharedStorage, folder: &Path, batch: Batch, crashes: bool) {
+    let mut log = HookedStorage::new(log.clone());
+    if crashes {
+        log = log.on_write(|_, _, _| Err(StorageError::new("a crash")));
+    }
+    let mut storage = WithSnapshotFiles::open(log, folder).unwrap();
+    storage.load(&Outside::caller()).unwrap();
+    assert_eq!(storage.write(&Outside::caller(), batch).is_err(), crashes);
+}
+
+fn load(log: &SharedStorage, folder: &Path) -> Result<Stored, StorageError> {
+    with_files(log, folder).load(&Outside::caller())
+}
+
+#[test]
+fn the_snapshot_of_another_storage_is_neither_served_nor_deleted() {
+    let (owner, path) = (log_of(&[1, 2]), folder());
+    record(&owner, path.path(), taken(2, 1), false);
+    let before = load(&owner, path.path()).unwrap();
+    let mut others = vec![log_of(&[1]), log_of(&[1, 2])];
+    for index in [1, 2] {
+        let (wrapped, unwrapped) = (log_of(&[1]), log_of(&[1]));
+        record(&wrapped, folder().path(), taken(index, 0), false);
+        unwrapped.stored().apply(taken(index, 0));
+        others.extend([wrapped, unwrapped]);
+    }
+    for other in others {
+        load(&other, path.path()).unwrap_err();
+        assert_eq!(load(&owner, path.path()).unwrap(), before);
+    }
+}
+
+#[test]
+fn a_member_without_a_snapshot_refuses_the_directory_of_its_peer() {
+    let path = folder();
+    record(&log_of(&[1, 2]), path.path(), taken(2, 0), false);
+    let why = load(&log_of(&[1, 2]), path.path()).unwrap_err().to_string();
+    assert!(why.contains("seems to be another node's"), "{why}");
+}
+
+#[test]
+fn a_node_starts_after_a_crash_between_its_first_snapshot_and_the_batch() {
+    // Index 9 is in a leader's snapshot. Release 0.5.0 created no marker.
+    for (members, index, has_marker) in
+        [(&[1, 2][..], 2, true), (&[1, 2], 9, true), (&[1], 2, false)]
+    {
+        let (log, path) = (log_of(members), folder());
+        record(&log, path.path(), taken(index, 0), true);
+        if !has_marker {
+            fs::remove_file(path.path().join("biglock.unrecorded")).unwrap();
+        }
+        assert_eq!(load(&log, path.path()).unwrap().log.last().index, 2);
+        record(&log, path.path(), taken(1, 0), false);
+        assert_eq!(snapshot_files(path.path()), 1);
+    }
 }
 
 #[test]
