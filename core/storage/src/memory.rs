@@ -26,7 +26,7 @@ impl MemoryStorage {
 
 impl Storage for MemoryStorage {
     fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        Ok(self.stored.clone())
+        Ok(self.stored.clone().declining_marks())
     }
 
     fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {

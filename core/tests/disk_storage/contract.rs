@@ -53,6 +53,10 @@ enum Fault {
     ForgetsLengths,
     NewNumberAtEachStart,
     ForgetsRegistries,
+    ForgetsMarks,
+    SavesMarksOnlyWithData,
+    SavesMarksOnlyAlone,
+    OverwritesMarks,
     MiscountsSnapshots,
     HidesErrorsOfSave,
     KeepsOtherPartialSnapshots,
@@ -129,6 +133,10 @@ impl Storage for Faulty {
             DropsTheLogAtASnapshot if batch.snapshot.is_some() => tables.entries.clear(),
             ForgetsLengths => batch.snapshot_length = Option::None,
             ForgetsRegistries => batch.registry = Option::None,
+            ForgetsMarks => batch.marks = Option::None,
+            SavesMarksOnlyWithData if batch.log.is_none() => batch.marks = Option::None,
+            SavesMarksOnlyAlone if batch.log.is_some() => batch.marks = Option::None,
+            OverwritesMarks => tables.head.set_marks(Option::None),
             IgnoresKeepFrom => batch.keep_from = Option::None,
             NarrowVotes => new.voted_for.iter_mut().for_each(|id| id.0 &= LOW_HALF),
             NarrowTerms => new.term.0 &= LOW_HALF,
@@ -308,6 +316,10 @@ fn each_wrong_storage_fails_for_its_reason() {
         (ForgetsLengths, "`snapshot_length`", "within the log"),
         (NewNumberAtEachStart, "ID never changes", "the first batch"),
         (ForgetsRegistries, "has the registry", "a registry"),
+        (ForgetsMarks, "`Batch::marks`", "new marks"),
+        (SavesMarksOnlyWithData, "`Batch::marks`", "new marks"),
+        (SavesMarksOnlyAlone, "`Batch::marks`", "new marks"),
+        (OverwritesMarks, "`Batch::marks`", "new marks"),
         (MiscountsSnapshots, "returns its length", "within the log"),
         (
             HidesErrorsOfSave,
@@ -370,7 +382,9 @@ impl Journal {
         while let Some((length, records)) = rest.split_first_chunk() {
             let record;
             (record, rest) = records.split_at(usize::from_be_bytes(*length));
-            stored.apply(codec::decode(record).unwrap());
+            let (mut batch, marks): (Batch, _) = codec::decode(record).unwrap();
+            batch.marks = marks;
+            stored.apply(batch);
         }
         Ok(Journal {
             file: BufWriter::new(file.unwrap()),
@@ -385,7 +399,7 @@ impl Storage for Journal {
     }
 
     fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
-        let record = codec::encode(&batch);
+        let record = codec::encode(&(&batch, &batch.marks));
         self.file.write_all(&record.len().to_be_bytes()).unwrap();
         self.file.write_all(&record).unwrap();
         Ok(())

@@ -1,11 +1,17 @@
-//! The file `biglock.marks`: what it costs, and that losing it stops no node.
+//! The file `biglock.marks`: what it costs, and that losing it stops no node. Also the marks in a
+//! user's own storage.
 
 use std::fs;
 use std::path::Path;
 
 use biglock::raft::{ClusterId, Marks};
-use biglock::{Batch, DiskStorage, NodeId, Position, Term};
+use biglock::{
+    Batch, Clock, Config, DiskStorage, LocalNetwork, NodeId, Position, StartError, Term,
+};
 use biglock_doubles::data_folder::{WRITES, load, open, write};
+use biglock_doubles::manual_time::{settle, tick};
+use biglock_doubles::watchdog::start_node;
+use biglock_doubles::{HookedStorage, SharedStorage};
 
 use crate::{FILE, filled, folder};
 
@@ -109,4 +115,25 @@ fn a_new_directory_drops_the_marks_of_a_former_node() {
     assert!(DiskStorage::create(new.path(), 1).is_err());
     drop(DiskStorage::open_unfinished(new.path(), 1.into()).unwrap());
     assert_eq!(marks_in(new.path()), Marks::default());
+}
+
+#[test]
+fn a_storage_that_applies_its_batches_keeps_marks_without_asking_for_them() {
+    let contents = SharedStorage::default();
+    let start = || {
+        let (mut config, loaded) = (Config::new(1, [1]), contents.stored().clone());
+        config.clock = Clock::manual();
+        let storage = HookedStorage::basic(contents.clone());
+        let storage = storage.on_load(move |_, _| Ok(loaded.clone()));
+        start_node(config, storage, LocalNetwork::new().transport(1), ())
+    };
+    let node = start().unwrap();
+    for time in [900, 1000, 1100] {
+        tick(&node, time);
+        settle(&node);
+    }
+    node.shutdown().unwrap();
+    assert!(contents.stored().marks().unwrap().commit.index > 0);
+    contents.stored().set_marks(Some(SAMPLE));
+    assert!(matches!(start(), Err(StartError::Contradicted { .. })));
 }

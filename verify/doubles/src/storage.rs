@@ -8,7 +8,8 @@ use biglock::{Batch, LogReader, Outside, SnapshotStore, Storage, StorageError, S
 /// An in-memory storage whose clones share their contents, so the data can outlive a node.
 ///
 /// `is_instant` returns false, so writes go through the node's disk thread. The storage never
-/// generates an identity; it only reports `Stored::identity`, if that is set.
+/// generates an identity; it only reports `Stored::identity`, if that is set. Likewise, a node uses
+/// marks only if the contents have some.
 #[derive(Clone, Debug, Default)]
 pub struct SharedStorage(Arc<Mutex<Stored>>);
 
@@ -26,7 +27,7 @@ impl SharedStorage {
 
 impl Storage for SharedStorage {
     fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        Ok(self.stored().clone())
+        Ok(self.stored().clone().declining_marks())
     }
 
     fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {

@@ -449,7 +449,7 @@ impl LogReader for Disk {
 
 impl Storage for Disk {
     fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        Ok(self.contents().stored.clone())
+        Ok(self.contents().stored.clone().declining_marks())
     }
 
     fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {

@@ -1,5 +1,5 @@
 //! Whatever a storage has loaded survives a power failure, even if the previous process never
-//! finished writing it.
+//! finished writing it, or the files are a fresh copy.
 
 // A verbatim copy of the example's code.
 mod manual;
@@ -7,7 +7,7 @@ mod manual;
 use std::sync::Arc;
 
 use biglock::disk_parts::Sizes;
-use biglock::raft::{ClusterId, Registry};
+use biglock::raft::{ClusterId, Marks, Registry};
 use biglock::{
     Batch, Clock, DiskStorage, NodeId, Outside, Storage, StorageError, Stored, WithSnapshotFiles,
 };
@@ -40,12 +40,41 @@ mod fs {
         DISK.with_borrow(|disk| disk.rename(name(&from), name(&to)))
     }
 
+    pub(super) fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
+        DISK.with_borrow(|disk| disk.remove(name(&path)))
+    }
+
+    /// Creates a new file, which must be private.
+    pub(super) struct Options {
+        mode: u32,
+    }
+
+    impl Options {
+        #[cfg(unix)]
+        pub(super) fn mode(&mut self, mode: u32) {
+            self.mode = mode;
+        }
+
+        pub(super) fn write(&mut self, _: bool) -> &mut Options {
+            self
+        }
+
+        pub(super) fn create_new(&mut self, _: bool) -> &mut Options {
+            self
+        }
+
+        pub(super) fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
+            assert_eq!(self.mode, 0o600, "other users can read the file");
+            DISK.with_borrow(|disk| Ok(File(Some(disk.create(name(&path))?))))
+        }
+    }
+
     /// An open file, or `None` for the directory, whose path is empty.
     pub(super) struct File(Option<Box<dyn disk::File>>);
 
     impl File {
-        pub(super) fn create(path: impl AsRef<Path>) -> io::Result<File> {
-            DISK.with_borrow(|disk| Ok(File(Some(disk.create(name(&path))?))))
+        pub(super) fn options() -> Options {
+            Options { mode: 0o666 }
         }
 
         pub(super) fn open(path: impl AsRef<Path>) -> io::Result<File> {
@@ -69,8 +98,10 @@ mod fs {
 }
 
 fn disk_storage(disk: &FakeDisk) -> Opened<DiskStorage> {
-    let folder = Arc::new(disk.clone());
-    DiskStorage::open_in(folder, NodeId(1), Sizes::default(), Clock::manual())
+    // Each write starts a segment, so that there are older ones.
+    let (folder, mut sizes) = (Arc::new(disk.clone()), Sizes::default());
+    (sizes.long, sizes.long_after_snapshot) = (0, 0);
+    DiskStorage::open_in(folder, NodeId(1), sizes, Clock::manual())
 }
 
 fn load(storage: &mut impl Storage) -> Result<Stored, StorageError> {
@@ -86,12 +117,16 @@ fn fill(mut storage: impl Storage) -> Result<(), StorageError> {
         let (cluster, folders) = (ClusterId(7), [(NodeId(1), Some(identity.folder))].into());
         (3, Registry { cluster, folders })
     });
+    last.marks = Some(Box::new(Marks {
+        heard: 5,
+        ..Marks::default()
+    }));
     let mut batches = log_and_snapshot().into_iter().chain([last]);
     batches.try_for_each(|batch| storage.write(&Outside::claim("test"), batch))
 }
 
 /// Ends a process at each of its fsyncs, either by killing it or by failing the fsync. Then
-/// restarts the process, and cuts the power.
+/// restarts the process, and cuts the power. Does the same with a copy that was never fsynced.
 fn check<S: Storage>(open: impl Fn(&FakeDisk) -> Opened<S>) {
     let restart = |left: State, cause: &str| {
         let disk = FakeDisk::new(left);
@@ -102,6 +137,7 @@ fn check<S: Storage>(open: impl Fn(&FakeDisk) -> Opened<S>) {
             let disk = FakeDisk::new(state.crashed(|change, _| change == kept));
             let found = load(&mut open(&disk).unwrap()).unwrap();
             assert_eq!(found, loaded, "{cause}");
+            assert_eq!(found.marks(), loaded.marks(), "{cause}");
         }
     };
     let disk = FakeDisk::default();
@@ -109,6 +145,12 @@ fn check<S: Storage>(open: impl Fn(&FakeDisk) -> Opened<S>) {
     open(&disk).and_then(fill).unwrap();
     let tape = disk.take_tape();
     assert!(!tape.is_empty());
+    let copy = FakeDisk::default();
+    for name in disk.names().unwrap() {
+        let mut file = copy.create(&name).unwrap();
+        file.write_all(&disk.content(&name)).unwrap();
+    }
+    restart(copy.state(), "a copy");
     for (number, killed) in tape.into_iter().enumerate() {
         restart(killed, &format!("killed before fsync {number}"));
         let disk = FakeDisk::default();
@@ -132,14 +174,24 @@ fn the_example_is_the_tested_storage() {
 #[test]
 #[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn the_storage_of_the_manual_keeps_what_it_has_loaded() {
-    check(|disk| Ok(manual::open(disk)));
+    check(manual::open);
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs a Unix")]
+fn the_storage_of_the_manual_refuses_a_missing_file() {
+    let disk = FakeDisk::default();
+    let mut storage = manual::open(&disk).unwrap();
+    disk.remove("state").unwrap();
+    let why = load(&mut storage).unwrap_err().to_string();
+    assert!(why.contains("it is missing"), "{why}");
 }
 
 #[test]
 #[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn snapshot_files_keep_what_they_have_loaded() {
     check(|disk| {
-        let (log, files) = (manual::open(disk), Arc::new(disk.clone()));
+        let (log, files) = (manual::open(disk)?, Arc::new(disk.clone()));
         WithSnapshotFiles::open_in(log, files, Sizes::default(), Clock::manual())
     });
 }

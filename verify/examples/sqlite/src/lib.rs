@@ -30,8 +30,15 @@ pub struct Notes {
 }
 
 impl Notes {
-    /// Opens the database, or creates an empty one.
+    /// Opens the database, or creates an empty one, which the node fills from its snapshot and log.
     pub fn open(path: &Path) -> rusqlite::Result<Notes> {
+        // SQLite would create a file that every user can read. It reports any error itself.
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::OpenOptionsExt;
+            let mut options = std::fs::File::options();
+            let _ = options.write(true).create_new(true).mode(0o600).open(path);
+        }
         let database = Connection::open(path)?;
         database.execute_batch(SETUP)?;
         let path = path.to_owned();

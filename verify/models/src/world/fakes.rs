@@ -96,7 +96,8 @@ pub(super) struct ModelDisk {
 
 impl Storage for ModelDisk {
     fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        Ok(self.world.facts().disks[&self.node].clone())
+        let stored = self.world.facts().disks[&self.node].clone();
+        Ok(stored.declining_marks())
     }
 
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {

@@ -8,10 +8,14 @@ use biglock_doubles::disk::FakeDisk;
 
 use super::fs::{self, File};
 
-/// Opens the storage. It works only on this thread, and only until the next call.
-pub(super) fn open(disk: &FakeDisk) -> impl Storage + use<> {
+/// Opens the storage, and creates it if necessary. It works only on this thread, and only until the
+/// next call.
+pub(super) fn open(disk: &FakeDisk) -> Result<impl Storage + use<>, StorageError> {
     fs::DISK.set(disk.clone());
-    OneFile::new(Path::new(""))
+    if disk.file("state").is_none() {
+        OneFile::create(Path::new(""))?;
+    }
+    Ok(OneFile::new(Path::new("")))
 }
 
 struct OneFile {
@@ -20,6 +24,16 @@ struct OneFile {
 }
 
 impl OneFile {
+    /// Creates the storage of a new node. Call this once, and never because `load` has failed: a
+    /// node that starts empty has forgotten its votes and its entries.
+    fn create(folder: &Path) -> Result<(), StorageError> {
+        let storage = OneFile::new(folder);
+        if storage.read("state")?.is_some() {
+            return Err(failed("state", "it exists already"));
+        }
+        storage.replace("state", &codec::encode(&Batch::default()))
+    }
+
     fn new(folder: &Path) -> OneFile {
         OneFile {
             folder: folder.into(),
@@ -27,48 +41,69 @@ impl OneFile {
         }
     }
 
-    fn replace(&self, bytes: &[u8]) -> io::Result<()> {
-        let mut file = File::create(self.folder.join("next"))?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(self.folder.join("next"), self.folder.join("state"))?;
-        if cfg!(unix) {
-            File::open(&self.folder)?.sync_all()?;
+    /// Reads a file, and makes it durable. It may be a fresh copy, or the previous process may have
+    /// ended before its rename was durable.
+    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
+        match fs::read(self.folder.join(name)) {
+            Ok(bytes) => self.replace(name, &bytes).map(|()| Some(bytes)),
+            Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
+            Err(why) => Err(failed(name, why)),
         }
-        Ok(())
+    }
+
+    fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
+        let next = self.folder.join("next");
+        let replace = || -> io::Result<()> {
+            // A leftover would keep its permissions.
+            let _ = fs::remove_file(&next);
+            let mut options = File::options();
+            #[cfg(unix)]
+            options.mode(0o600);
+            let mut file = options.write(true).create_new(true).open(&next)?;
+            file.write_all(bytes)?;
+            file.sync_all()?;
+            fs::rename(&next, self.folder.join(name))?;
+            if cfg!(unix) {
+                File::open(&self.folder)?.sync_all()?;
+            }
+            Ok(())
+        };
+        replace().map_err(|why| failed(name, why))
     }
 }
 
-fn failed(why: impl std::fmt::Display) -> StorageError {
-    StorageError::new(format!("the file `state`: {why}"))
+fn failed(name: &str, why: impl std::fmt::Display) -> StorageError {
+    StorageError::new(format!("the file `{name}`: {why}"))
 }
 
 impl Storage for OneFile {
     fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        match fs::read(self.folder.join("state")) {
-            Ok(bytes) => {
-                self.stored.apply(codec::decode(&bytes).map_err(failed)?);
-                // The previous process may have ended before its rename was durable.
-                self.replace(&bytes).map_err(failed)?;
-            }
-            Err(why) if why.kind() == ErrorKind::NotFound => {}
-            Err(why) => return Err(failed(why)),
+        let Some(state) = self.read("state")? else {
+            let why = "it is missing; check the path, and that its volume is mounted";
+            return Err(failed("state", why));
+        };
+        let whole = codec::decode(&state).map_err(|why| failed("state", why))?;
+        self.stored.apply(whole);
+        if let Some(marks) = self.read("marks")? {
+            let marks = codec::decode(&marks).map_err(|why| failed("marks", why))?;
+            self.stored.set_marks(Some(marks));
         }
         Ok(self.stored.clone())
     }
 
-    fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.stored.apply(batch);
-        let Stored {
-            founders,
-            hard_state,
-            snapshot,
-            log,
-            ..
-        } = self.stored.clone();
-        let entries = Vec::from_iter(log.iter().map(|(_, entry)| entry.clone()));
-        let mut whole = Batch::new(hard_state).with_log(log.first(), entries);
-        (whole.founders, whole.snapshot) = (founders, snapshot);
-        self.replace(&codec::encode(&whole)).map_err(failed)
+    fn write(&mut self, _: &Outside, mut batch: Batch) -> Result<(), StorageError> {
+        // An encoded batch omits the marks, so they get a file of their own, which is written last.
+        let marks = batch.marks.take();
+        if batch.changes_data() || batch.hard_state != self.stored.hard_state {
+            self.stored.apply(batch);
+            let (stored, log) = (&self.stored, &self.stored.log);
+            let entries = Vec::from_iter(log.iter().map(|(_, entry)| entry.clone()));
+            let mut whole = Batch::new(stored.hard_state).with_log(log.first(), entries);
+            (whole.founders, whole.snapshot) = (stored.founders.clone(), stored.snapshot.clone());
+            self.replace("state", &codec::encode(&whole))?;
+        }
+        marks.map_or(Ok(()), |marks| {
+            self.replace("marks", &codec::encode(&marks))
+        })
     }
 }

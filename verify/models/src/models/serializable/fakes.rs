@@ -181,7 +181,7 @@ impl Observer<NodeState> for Fakes {
 
 impl Storage for Fakes {
     fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        Ok(self.record().disk.clone())
+        Ok(self.record().disk.clone().declining_marks())
     }
 
     fn identity(&mut self, _: &Outside) -> Result<Option<Identity>, StorageError> {
