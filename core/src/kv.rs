@@ -109,6 +109,12 @@ impl KvStore {
         self.state()
     }
 
+    /// Returns a function with which a reader can ask whether a node runs this store.
+    #[doc(hidden)]
+    pub fn reader_check(&self) -> impl Fn() -> bool + use<> {
+        self.reuse.reader_check()
+    }
+
     fn state(&self) -> MutexGuard<'_, Map> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -143,6 +149,8 @@ impl StateMachine for KvStore {
     /// Every command that stores a value adds data, even if it replaces a larger one.
     fn growth_check(&self) -> Option<fn(&[u8]) -> bool> {
         use Command::{Append, CompareAndSwap, Put};
+        // Every node calls this method when it starts.
+        self.reuse.used();
         Some(|command| {
             let command = Command::decode(command);
             matches!(

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::encoding::{Command, Status, encode_reply};
 use super::limits::decode_limited;
+use super::round_trip::Comparison;
 use super::seal::{Kind, Sealed, decode};
 use crate::Applied;
 use crate::node::decoding::{Report, Rules, Run};
@@ -17,7 +18,11 @@ pub(super) enum Entry<'a> {
     /// A command from before the switch to seals, which runs if it decodes.
     Plain,
     /// The change to the later version `to`, by a leader whose program began with `oldest`.
-    Upgrade { to: u16, oldest: u16 },
+    Upgrade {
+        to: u16,
+        oldest: u16,
+        comparison: Comparison,
+    },
     /// Nothing runs, and the reply is this status.
     Done(Status),
 }
@@ -38,7 +43,11 @@ impl Entry<'_> {
         let oldest = sealed.versions.oldest;
         match (sealed.kind, sealed.upgrade()) {
             (_, Some(to)) if to <= version => Entry::Done(Status::Upgraded),
-            (Kind::Upgrade, Some(to)) => Entry::Upgrade { to, oldest },
+            (Kind::Upgrade, Some(to)) => Entry::Upgrade {
+                to,
+                oldest,
+                comparison: sealed.comparison(),
+            },
             (kind, _) if kind.is_accepted() && sealed.versions.has(version) => {
                 Entry::Sealed(sealed)
             }

@@ -12,11 +12,14 @@ use super::encoding::TypedError;
 use super::limits::decode_limited;
 use super::seal::{Sealed, decode, open_sealed, seal, seal_as};
 use super::state::{State, Typed};
-use crate::Stopped;
+use crate::ReadError;
 use crate::lock::catch_panic;
 
 const FAILED: u8 = 1;
 const ANSWERED: u8 = 2;
+
+const NOT_RUN: &str = "the node's reader has a state that no node runs: give `typed_reader` a \
+    clone of the `Typed` that the node gets";
 
 /// A [`State`] that answers queries. A query changes nothing, and adds nothing to the log.
 ///
@@ -121,8 +124,22 @@ impl<S: Queryable> Typed<S> {
         answer.unwrap_or_else(failed).into()
     }
 
-    /// Answers a query of this program. Fails if a command has panicked.
-    pub(super) fn query_intact(&self, query: S::Query) -> Result<S::Answer, Stopped> {
+    /// [`answer`](Typed::answer) as a transport's read handler. It fails unless a node runs this
+    /// state.
+    #[doc(hidden)]
+    pub fn into_reader(self) -> impl Fn(&[u8]) -> Bytes {
+        let is_run = self.reuse().reader_check();
+        move |query| {
+            if is_run() {
+                self.answer(query)
+            } else {
+                [&[FAILED], NOT_RUN.as_bytes()].concat().into()
+            }
+        }
+    }
+
+    /// Answers a query of this program. Fails like `read_intact`.
+    pub(super) fn query_intact(&self, query: S::Query) -> Result<S::Answer, ReadError> {
         let earlier = self.earlier_in_force().and_then(|earlier| {
             Self::open_earlier(&earlier.try_answer(&encode_query::<S>(&query).ok()?)?)
         });

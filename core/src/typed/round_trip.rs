@@ -1,26 +1,37 @@
 //! Checks that an encoded value does not decode as another one.
 //!
-//! Usually the decoded value has the [checksum](super::checksum) of the original, which ends the
-//! check. Otherwise the type may just *normalise* itself while it is decoded, for example by
-//! dropping a cache. That is allowed, so a value is refused only on evidence of a misreading:
-//!
-//! | evidence | cause |
-//! |---|---|
-//! | a field was not written, and the decoded value has it | `skip_serializing_if` |
-//! | a variant is lost, but survives if the decoder gets its name | a skipped variant before it |
-//! | a variant becomes a later one, and the decoder lacks its name and index | `#[serde(other)]` |
-//! | a second round trip changes the value again | any of these |
-
-use std::collections::BTreeMap;
+//! A value passes if its decoded copy has the same [content](super::content). The one exception is
+//! a value that only normalises itself: [nothing shows a misreading](super::outline), and a second
+//! round trip changes nothing more.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::checksum::{Name, Summary, Tally, checksum, walk};
-use super::limits::decode_by_names;
-use super::seal::{Decode, SEAL_BYTES};
+use super::checksum::{Summary, checksum, walk};
+use super::content::Content;
+use super::outline::Outline;
+use super::seal::{Decode, SEAL_BYTES, decode};
 use crate::codec;
-use crate::lock::catch_panic;
+
+/// How a check compares a value with its decoded copy.
+///
+/// **The verdicts of both are part of the replicated state, and must never change.** They decide
+/// what an upgrade converts. `Shape` also decides which bytes a session stores as a reply, and that
+/// includes the text of its errors.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Comparison {
+    /// By the [checksum](super::checksum), as in release 0.5.0. It misses a change of numbers or
+    /// text, so it is only for results on which the nodes of all releases must agree.
+    Shape,
+    /// By the content. It refuses every value that `Shape` refuses.
+    Content,
+}
+
+const UNSTABLE: &str = "each round trip changes it again";
+
+fn misread<T>(why: impl std::fmt::Display) -> Result<T, String> {
+    Err(format!("it decodes as another value, because {why}"))
+}
 
 /// An encoded value that has yet to be checked.
 pub(super) struct Encoded {
@@ -40,124 +51,104 @@ impl Encoded {
         })
     }
 
+    /// Encodes and checks `value`. Also returns the checksum of its decoded copy.
+    pub(super) fn checked<T: Serialize + DeserializeOwned>(
+        head: &[u8],
+        value: &T,
+        decode: Decode<T>,
+        comparison: Comparison,
+    ) -> Result<(Encoded, u64), String> {
+        let encoded = Encoded::new(head, value)?;
+        let (content, outline) = (|| Content::of(value), || Outline::of(value));
+        let (sum, _) = encoded.check(decode, comparison, content, outline)?;
+        Ok((encoded, sum))
+    }
+
     pub(super) fn plain(&self) -> &[u8] {
         &self.bytes[self.start..]
     }
 
-    /// Checks that `decode` reads the value correctly. `outline` describes the original, and is
-    /// called only if the decoded value differs.
+    /// Checks that `decode` reads the value correctly. `content` and `outline` describe the
+    /// original. They are slow, and are not called if the copy encodes to the same bytes.
     ///
     /// Returns the checksum of the decoded value. Also returns that value, unless it was freed to
     /// make room for a second copy.
     pub(super) fn check<T: Serialize + DeserializeOwned>(
         &self,
         decode: Decode<T>,
+        comparison: Comparison,
+        content: impl FnOnce() -> Content,
         outline: impl FnOnce() -> Outline,
     ) -> Result<(u64, Option<T>), String> {
-        let decoded = decode(self.plain()).map_err(|why| why.to_string())?;
+        let plain = self.plain();
+        let decoded = decode(plain).map_err(|why| why.to_string())?;
         let sum = checksum(&decoded).ok_or("it decodes as a value that cannot be encoded")?;
-        let is_same = self.original.is_some_and(|original| original.sum == sum);
-        let skipped = self.original.and_then(|original| original.skipped);
-        if is_same && skipped.is_none() {
+        let has_same_shape = self.original.is_some_and(|original| original.sum == sum);
+        if let Some(field) = self.original.and_then(|original| original.skipped) {
+            // Skipping is harmless if the decoder reads no bytes for the field either.
+            if codec::try_encode(&decoded)?.len() != plain.len() || !has_same_shape {
+                return misread(format!("the field `{field}` is skipped"));
+            }
+        }
+        if has_same_shape
+            && (comparison == Comparison::Shape
+                || codec::encodes_as(&decoded, plain)
+                || Content::of(&decoded) == content())
+        {
             return Ok((sum, Some(decoded)));
         }
 
-        let misread = |why| Err(format!("it decodes as another value, because {why}"));
         let again = codec::try_encode(&decoded)?;
-        if let Some(field) = skipped {
-            // Skipping is harmless if the decoder reads no bytes for the field either.
-            if is_same && again.len() == self.plain().len() {
-                return Ok((sum, Some(decoded)));
-            }
-            return misread(format!("the field `{field}` is skipped"));
-        }
         let (written, read) = (outline(), Outline::of(&decoded));
         drop(decoded);
         if let Some(name) = written.shortened_tuple(&read) {
             return misread(format!("a field of `{name}` is skipped"));
         }
-        if let Some(why) = written.misread_variant::<T>(&read, self.plain()) {
+        if let Some(why) = written.misread_variant::<T>(&read, plain, comparison) {
             return misread(why);
         }
-        if decode(&again).ok().and_then(|again| checksum(&again)) != Some(sum) {
+        let again = decode(&again).ok();
+        let Some(again) = again.filter(|again| checksum(again) == Some(sum)) else {
             return Err("it decodes as another value, as after a skipped variant".into());
+        };
+        if comparison == Comparison::Content {
+            let is_stable = Content::of(&again) == read.content;
+            drop(again);
+            if let Some(why) = written.misread_part::<T>(&read, plain) {
+                return misread(why);
+            }
+            if !is_stable {
+                return misread(UNSTABLE);
+            }
         }
         Ok((sum, None))
     }
 }
 
-/// The tuple structs and variants that occur in a value, by their [paths](super::checksum).
-#[derive(Default)]
-pub(super) struct Outline {
-    /// The type's name for each path and number of fields.
-    tuples: BTreeMap<(u64, usize), Name>,
-    /// The first variant for each path and variant index.
-    variants: BTreeMap<(u64, u32), Variant>,
-    variant_count: usize,
-}
-
-#[derive(Clone, Copy)]
-struct Variant {
-    /// The name of the enum.
-    of: Name,
-    name: Name,
-    /// How many variants are encoded before this one.
-    ordinal: usize,
-}
-
-impl Tally for Outline {
-    fn tuple(&mut self, path: u64, name: Name, length: usize) {
-        self.tuples.insert((path, length), name);
+/// Checks the content of a `value` that was decoded from `plain`, after its sender has compared
+/// only its shape. The original is not at hand, so this compares the encodings.
+pub(super) fn check_received<T: Serialize + DeserializeOwned>(
+    value: &T,
+    plain: &[u8],
+) -> Result<(), String> {
+    if codec::encodes_as(value, plain) {
+        return Ok(());
     }
-
-    fn variant(&mut self, path: u64, of: Name, index: u32, name: Name) {
-        let ordinal = self.variant_count;
-        let variant = Variant { of, name, ordinal };
-        self.variants.entry((path, index)).or_insert(variant);
-        self.variant_count += 1;
-    }
-}
-
-impl Outline {
-    pub(super) fn of(value: &impl Serialize) -> Outline {
-        walk(value).unwrap_or_default()
-    }
-
-    /// A type that was written with fewer fields than it has in `read`. serde reports a skipped
-    /// field only if it has a name.
-    fn shortened_tuple(&self, read: &Outline) -> Option<Name> {
-        self.tuples.iter().find_map(|(&(path, length), &name)| {
-            let mut others = read.tuples.range((path, length)..=(path, usize::MAX));
-            let (&(_, read_length), &read_name) = others.next()?;
-            (read_length > length && read_name == name).then_some(name)
-        })
-    }
-
-    /// Describes a variant that `read` lacks because the decoder takes it for another one. A type
-    /// that merely normalises a variant does so whether it gets the index or the name.
-    fn misread_variant<T>(&self, read: &Outline, plain: &[u8]) -> Option<String>
-    where
-        T: Serialize + DeserializeOwned,
+    let again = codec::try_encode(value)?;
+    // The bytes of a hash map only change their order.
+    if byte_counts(&again) != byte_counts(plain)
+        && let Some(why) = Outline::of(value).any_misread_part::<T>(&again)
     {
-        let lost = self.variants.iter();
-        let mut lost = lost.filter(|(key, _)| !read.variants.contains_key(key));
-        let names = lost.clone();
-        let names = names.map(|(&(_, index), variant)| ((variant.ordinal, index), variant.name));
-        let names = Some(BTreeMap::from_iter(names)).filter(|names| !names.is_empty())?;
-        // A hand-written `Deserialize` may panic, because the codec never passes it a name.
-        let by_names = catch_panic(|| decode_by_names::<T>(plain, names)).ok()?;
-        let (by_names, unknown) = by_names.ok()?;
-        let by_names = Outline::of(&by_names);
-        lost.find_map(|(key @ &(path, index), Variant { of, name, ordinal })| {
-            let mut later = read.variants.range((path, index)..=(path, u32::MAX));
-            let why = if by_names.variants.contains_key(key) {
-                "follows a skipped variant"
-            } else if unknown.contains(&(*ordinal, index)) && later.next().is_some() {
-                "is unknown to its decoder, and becomes the `#[serde(other)]` variant"
-            } else {
-                return None;
-            };
-            Some(format!("`{of}::{name}` {why}"))
-        })
+        return misread(why);
     }
+    if !decode::<T>(&again).is_ok_and(|copy| Content::of(&copy) == Content::of(value)) {
+        return misread(UNSTABLE);
+    }
+    Ok(())
+}
+
+fn byte_counts(bytes: &[u8]) -> [usize; 256] {
+    let mut counts = [0; 256];
+    (bytes.iter()).for_each(|byte| counts[usize::from(*byte)] += 1);
+    counts
 }

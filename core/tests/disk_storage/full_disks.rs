@@ -29,6 +29,7 @@ use biglock::kv::{Command, KvStore, Reply};
 use biglock::typed::{self, State, Typed};
 use biglock::{Applied, Bytes, ProposeError, SessionReply, SessionRequest, Time};
 use biglock_doubles::HookedStorage;
+use biglock_doubles::wrapper::wrap;
 use serde::{Deserialize, Serialize};
 
 use self::cluster::{Cluster, MIB, TOO_LITTLE, delete, open, put};
@@ -245,6 +246,17 @@ impl State for Tickets {
 fn a_service_chooses_what_is_refused_but_its_timers_run() {
     let mut cluster = Cluster::new();
     cluster.machine = |_| Box::new(Typed::<Tickets>::default());
+    refuse_tickets(cluster);
+}
+
+#[test]
+fn a_wrapper_that_forwards_only_the_command_check_keeps_the_refusals() {
+    let mut cluster = Cluster::new();
+    cluster.machine = |_| Box::new(wrap(Typed::<Tickets>::default(), true));
+    refuse_tickets(cluster);
+}
+
+fn refuse_tickets(cluster: Cluster) {
     let mut cluster = cluster.started();
     let send = |cluster: &mut Cluster, command| {
         let reply = cluster.write(typed::encode(&command).unwrap()).ok()?;

@@ -16,6 +16,12 @@ use crate::joined::Joined;
 
 const MARK: u8 = 0xff;
 
+/// The result of every query if no node runs the reader's store. It is no valid result, so that any
+/// client fails. Those that know it show the text.
+pub(crate) const NOT_RUN: &str = "the node's reader has a store that no node runs: give \
+    `kv_reader` a clone of the `KvStore` that the node gets, and let any wrapper of that store \
+    forward `growth_check`";
+
 /// The maximum number of bytes that one `Question::Part` returns.
 const MAX_PART: usize = 1 << 20;
 
@@ -52,9 +58,21 @@ pub(crate) fn decode_marked<T: DeserializeOwned>(bytes: &[u8]) -> Option<Result<
     Some(bounded::decode_within(rest, 2 * MAX_CONTENT))
 }
 
+/// Returns a function that [answers](answer) queries, provided that a node runs the store.
+pub(crate) fn reader(store: KvStore) -> impl Fn(&[u8]) -> Joined {
+    let is_run = store.reader_check();
+    move |question| {
+        if is_run() {
+            answer(&store, question)
+        } else {
+            Bytes::from(NOT_RUN).into()
+        }
+    }
+}
+
 /// Runs an encoded query against the store, and returns the encoded result. A `get` shares a large
 /// value with the store instead of copying it.
-pub(crate) fn answer(store: &KvStore, question: &[u8]) -> Joined {
+fn answer(store: &KvStore, question: &[u8]) -> Joined {
     if let Some(answer) = marked_answer(store, question) {
         return answer.into();
     }

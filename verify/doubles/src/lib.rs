@@ -25,6 +25,8 @@ mod steps;
 pub mod udp;
 #[cfg(feature = "harnesses")]
 pub mod watchdog;
+#[cfg(feature = "harnesses")]
+pub mod wrapper;
 
 pub use altered::altered;
 pub use first_start::open_or_create;

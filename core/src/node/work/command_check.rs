@@ -5,22 +5,40 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::decoding::Timer;
 use crate::lock::opaque_debug;
 use crate::raft::Payload;
 
 /// The command types of a state machine. A leader uses them to refuse a command that it cannot
 /// decode. See [`StateMachine::command_check`](crate::StateMachine::command_check).
 #[derive(Clone)]
-pub struct CommandCheck(pub(crate) Arc<dyn Checker>);
+pub struct CommandCheck {
+    checker: Arc<dyn Checker>,
+    /// The `growth_check` of a `Typed`. Its wrapper must forward `command_check`, but can forget
+    /// the other methods.
+    pub(crate) growth: Option<fn(&[u8]) -> bool>,
+    /// Likewise, the `next_deadline` of a `Typed` at the time of the call.
+    pub(crate) timer: Timer,
+}
 
 opaque_debug!(CommandCheck);
+
+impl CommandCheck {
+    pub(crate) fn new(checker: Arc<dyn Checker>) -> CommandCheck {
+        CommandCheck {
+            checker,
+            growth: None,
+            timer: Ok(None),
+        }
+    }
+}
 
 #[doc(hidden)]
 impl Deref for CommandCheck {
     type Target = dyn Checker;
 
     fn deref(&self) -> &Self::Target {
-        &*self.0
+        &*self.checker
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use biglock::typed::{self, Command, State, Typed};
 use biglock::{Applied, MemoryStorage, Node, Time, codec};
 use biglock_doubles::SharedStorage;
+use biglock_doubles::wrapper::wrap;
 use serde::{Deserialize, Serialize};
 
 use super::alone;
@@ -88,6 +89,16 @@ fn the_version_in_force_names_the_deadline_and_the_command() {
     tick(&node, 5000);
     assert_eq!(rung(), "Ring at 2s, Chime at 3s");
     assert_eq!(node.metrics().commands_skipped, 0);
+}
+
+#[test]
+fn a_wrapper_that_forwards_only_the_command_check_keeps_the_timer() {
+    let state = Typed::<first::Alarm>::default();
+    let node = alone(SharedStorage::default(), wrap(state.clone(), true));
+    start(&node);
+    tick(&node, 2000);
+    tick(&node, 3000);
+    assert_eq!(state.read(|alarm| alarm.rung.join(", ")), "Ring at 2s");
 }
 
 /// The followers confirm no later state version, so the log has no seals.

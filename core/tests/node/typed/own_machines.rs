@@ -6,48 +6,12 @@ use biglock::{
     RestoreError, StartError, StateMachine, Storage,
 };
 use biglock_doubles::SharedStorage;
+use biglock_doubles::wrapper::{Wrapper, wrap};
 
 use super::other_types::write_earlier_directory;
 use super::programs::{first, first_and_second, inserted, only};
 use crate::database::Database;
 use crate::harness::{TIMEOUT, config, tick};
-
-/// Forwards only the required methods, and `command_check` if `is_checked`.
-struct Wrapper<M> {
-    inner: M,
-    is_checked: bool,
-    is_on_disk: bool,
-}
-
-impl<M: StateMachine> StateMachine for Wrapper<M> {
-    fn command_check(&self) -> Option<CommandCheck> {
-        self.inner.command_check().filter(|_| self.is_checked)
-    }
-
-    fn bookmarks(&mut self) -> Result<Option<Vec<Bytes>>, BoxError> {
-        Ok(self.is_on_disk.then(Vec::new))
-    }
-
-    fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
-        self.inner.apply(at, command)
-    }
-
-    fn snapshot(&mut self) -> Bytes {
-        self.inner.snapshot()
-    }
-
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        self.inner.restore(snapshot)
-    }
-}
-
-fn wrap<M>(inner: M, is_checked: bool) -> Wrapper<M> {
-    Wrapper {
-        inner,
-        is_checked,
-        is_on_disk: false,
-    }
-}
 
 /// An on-disk state machine that records its commands of type `C` as text.
 struct OnDisk<C>(Database, std::marker::PhantomData<fn(C)>);

@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use biglock::typed::{self, Command, Queryable, State, Typed, TypedNode};
-use biglock::{
-    Applied, Bytes, LocalNetwork, MemoryStorage, Node, RestoreError, StateMachine, Stopped,
-};
+use biglock::{Applied, LocalNetwork, MemoryStorage, Node, ReadError, Stopped};
 use biglock_doubles::watchdog::start_node;
+use biglock_doubles::wrapper::wrap;
 use biglock_doubles::{SharedStorage, open_or_create};
 use serde::{Deserialize, Serialize};
 
@@ -135,27 +134,10 @@ fn snapshots_resume_by_themselves_once_the_value_is_gone() {
 
 #[test]
 fn a_wrapper_that_forwards_only_the_required_methods_keeps_running() {
-    struct Wrapper(Typed<Order>);
-
-    impl StateMachine for Wrapper {
-        fn command_check(&self) -> Option<typed::CommandCheck> {
-            self.0.command_check()
-        }
-
-        fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
-            self.0.apply(at, command)
-        }
-
-        fn snapshot(&mut self) -> Bytes {
-            self.0.snapshot()
-        }
-
-        fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-            self.0.restore(snapshot)
-        }
-    }
-
-    let (transport, state) = (LocalNetwork::new().transport(1), Wrapper(Typed::default()));
+    let (transport, state) = (
+        LocalNetwork::new().transport(1),
+        wrap(Typed::<Order>::default(), true),
+    );
     let node = start_node(config(1, 1), MemoryStorage::new(), transport, state).unwrap();
     tick(&node, 1000);
     node.wait_for_leader(TIMEOUT).unwrap();
@@ -175,7 +157,21 @@ fn a_new_version_repairs_the_type_without_losing_the_value() {
         let node = alone(storage.clone(), program()).unwrap();
         let answer = node.state().answer(&typed::encode_query::<S>(&()).unwrap());
         let error = typed::decode_answer::<S>(&answer).unwrap_err().to_string();
-        assert!(error.contains("`Order::Paid`"), "{error}");
+        assert!(
+            error.contains("`Order::Paid`") && !error.contains("panic"),
+            "{error}"
+        );
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
+        for read in [
+            node.read(|_| true),
+            node.query(()),
+            runtime.block_on(node.read_async(|_| true)),
+            runtime.block_on(node.query_async(())),
+        ] {
+            assert!(matches!(read, Err(ReadError::NeedsUpgrade(_))), "{read:?}");
+        }
         node.upgrade().unwrap();
         node.node().snapshot().unwrap();
         drop(node);

@@ -3,6 +3,7 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Mutex, OnceLock};
 
+use biglock::node::Placement;
 use biglock::raft::{Body, StateVersion};
 use biglock::typed::{self, State, Typed, TypedError};
 use biglock::{
@@ -132,8 +133,12 @@ fn a_snapshot_outside_the_node_does_not_upgrade_its_state() {
 }
 
 /// Lets `member` answer the version query of the leader in `term`.
-fn answer(bench: &Bench, (member, term): (u64, u64), state: u8, service: u64) {
-    let (read, index) = (u64::MAX, Some((service - 1) << 8 | u64::from(state)));
+fn answer(bench: &Bench, from: (u64, u64), state: u8, service: u64) {
+    answer_with(bench, from, 1 << 24 | (service - 1) << 8 | u64::from(state));
+}
+
+fn answer_with(bench: &Bench, (member, term): (u64, u64), answer: u64) {
+    let (read, index) = (u64::MAX, Some(answer));
     bench.deliver(member, term, Body::ReadIndexReply { read, index });
 }
 
@@ -167,6 +172,9 @@ fn the_status_names_the_member_that_delays_either_version() {
     answer(&bench, (3, 2), latest - 1, 1);
     assert_eq!(upgrade(), (false, (1, Some(1), third.clone())));
     answer(&bench, (3, 2), latest, 1);
+    assert_eq!(upgrade(), (false, (latest, Some(1), third.clone())));
+    // Release 0.5.0 has version 2, but could convert another value.
+    answer_with(&bench, (3, 2), 1 << 8 | u64::from(latest));
     assert_eq!(upgrade(), (false, (latest, Some(1), third)));
     answer(&bench, (3, 2), latest, 2);
     assert_eq!(upgrade(), (true, (latest, Some(2), vec![])));
@@ -182,6 +190,19 @@ fn a_cluster_without_typed_commands_switches_too() {
         answer(&bench, (member, 2), StateVersion::LATEST.0, 1);
     }
     assert_eq!(versions(&bench), (StateVersion::LATEST.0, None, vec![]));
+}
+
+#[test]
+fn the_previous_release_stops_at_an_upgrade_unless_it_is_to_the_first_version() {
+    for (to, number, kind) in [(1, [0, 0, 0, 1], 5), (2, [0, 2, 0xff, 0xff], 6)] {
+        let mut payload = Payload::Command(typed::encode_upgrade(to));
+        let check = first_and_second().command_check().unwrap();
+        assert!(check.place(&mut payload, Placement::AfterSeals, &|_| to));
+        let Payload::Command(entry) = payload else {
+            panic!("it stays a command");
+        };
+        assert_eq!((&entry[105..109], entry[116]), (&number[..], kind));
+    }
 }
 
 #[test]

@@ -23,9 +23,11 @@ const ATTEMPTS: usize = 5;
 
 /// A reader for a key-value store: the query is a key, and the result is a [`Reply::Value`]. It
 /// also serves the queries with which [`KvClient`] lists keys and reads large values in parts. Pass
-/// it to [`UdpTransport::with_reader`](crate::UdpTransport::with_reader).
+/// it to [`UdpTransport::with_reader`](crate::UdpTransport::with_reader), and a clone of
+/// `store` to the node. Reads fail if no node runs that store.
 pub fn kv_reader(store: KvStore) -> impl Fn(&[u8]) -> Bytes + Send + Sync + 'static {
-    move |question| kv_questions::answer(&store, question).contiguous().clone()
+    let reader = kv_questions::reader(store);
+    move |question| reader(question).contiguous().clone()
 }
 
 /// A client of a cluster whose state machines are [`KvStore`]s with a [`kv_reader`]. Like a
@@ -295,7 +297,10 @@ impl KvClient {
         feature: &'static str,
     ) -> impl Started<T> + use<T> {
         let read = self.client.start(mode, Kind::Read, encode_marked(question));
-        async move { Ok(decode_marked(&read.await?).ok_or(ClientError::Unsupported(feature))??) }
+        async move {
+            let answer = decode_marked(&from_running_store(read.await?)?);
+            Ok(answer.ok_or(ClientError::Unsupported(feature))??)
+        }
     }
 
     fn run(&self, mode: Mode, command: Command) -> impl Started<()> + use<> {
@@ -354,12 +359,20 @@ fn is_too_long(error: &ClientError) -> bool {
     matches!(error, ClientError::AnswerTooLarge { size } if *size > MAX_LONG as u64)
 }
 
+/// Fails if `answer` comes from a store that no node runs.
+fn from_running_store(answer: Bytes) -> Result<Bytes, ClientError> {
+    if answer == kv_questions::NOT_RUN {
+        return Err(ClientError::Nonsense(kv_questions::NOT_RUN.into()));
+    }
+    Ok(answer)
+}
+
 /// Decodes the answer to a `get`.
 fn decode_value(answer: Bytes) -> Result<Option<Bytes>, ClientError> {
     if let Some(value) = kv_questions::value_in(&answer) {
         return Ok(Some(value));
     }
-    match decode(&answer)? {
+    match decode(&from_running_store(answer)?)? {
         Reply::Value(value) => Ok(value),
         other => Err(nonsense(&other)),
     }

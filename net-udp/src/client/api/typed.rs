@@ -17,11 +17,11 @@ use crate::client::queue::calls::Kind;
 
 /// A reader that answers the queries of a [`TypedClient`]. Pass it to
 /// [`UdpTransport::with_reader`](crate::UdpTransport::with_reader), and a clone of `state` to the
-/// node.
+/// node. Queries fail if no node runs that state.
 pub fn typed_reader<S: Queryable + 'static>(
     state: Typed<S>,
 ) -> impl Fn(&[u8]) -> Bytes + Send + Sync + 'static {
-    move |query| state.answer(query)
+    state.into_reader()
 }
 
 /// A client of a cluster whose state has the type `S`. It accepts only that state's commands and

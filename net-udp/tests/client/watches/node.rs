@@ -73,7 +73,8 @@ impl Watcher {
 
     /// Watches keys that do not exist. Returns the number of bytes that this has sent.
     fn watch(&mut self, keys: &[impl AsRef<str>]) -> usize {
-        let known = AnswerDigest::of(&kv_reader(KvStore::new())(b""));
+        let absent = biglock::codec::encode(&biglock::kv::Reply::Value(None));
+        let known = AnswerDigest::of(&absent.into());
         let poll = |key: &str| WatchPoll {
             query: Bytes::copy_from_slice(key.as_bytes()),
             known,

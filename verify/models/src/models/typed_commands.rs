@@ -133,7 +133,7 @@ impl<S: State + 'static> Leader<S> {
 
     /// Lets the member say that it has the latest state version, and this version of the service.
     fn hear(&self, outside: &mut Outside, service: u64) {
-        let index = Some((service - 1) << 8 | u64::from(StateVersion::LATEST.0));
+        let index = Some(1 << 24 | (service - 1) << 8 | u64::from(StateVersion::LATEST.0));
         let read = u64::MAX;
         let reply = message(2, 1, 2, Body::ReadIndexReply { read, index });
         self.node.receive(outside, self.world.assume_sent(reply));

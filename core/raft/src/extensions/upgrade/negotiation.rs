@@ -18,6 +18,11 @@ use crate::{NodeId, Payload, Raft, StateVersion, StepContext};
 /// For how many heartbeat intervals an answer counts.
 const ANSWER_LIFE: u32 = 4;
 
+/// Set in an answer by a program that has several versions of its service, and can apply the
+/// upgrade entries of this release. Release 0.5.0 would stop at such an entry. It neither sets nor
+/// reads this bit.
+const CAN_UPGRADE: u64 = 1 << 24;
+
 /// The version of Biglock's rules and that of the user's service, of a state or of a program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Versions {
@@ -39,13 +44,15 @@ impl Versions {
     /// The answer to a version query: the state version in the lowest byte, and above it the number
     /// of service versions after the first.
     fn to_answer(self) -> u64 {
-        u64::from(self.service - 1) << 8 | u64::from(self.state.0)
+        let flag = if self.service > 1 { CAN_UPGRADE } else { 0 };
+        flag | u64::from(self.service - 1) << 8 | u64::from(self.state.0)
     }
 
     fn from_answer(answer: u64) -> Versions {
+        let later = (answer & CAN_UPGRADE != 0).then_some((answer >> 8) as u16);
         Versions {
             state: StateVersion(answer as u8),
-            service: ((answer >> 8) as u16).saturating_add(1),
+            service: later.unwrap_or(0).saturating_add(1),
         }
     }
 }
