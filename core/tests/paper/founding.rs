@@ -4,7 +4,7 @@
 use biglock::raft::{
     BadChange, Change, ChangeRefused, Members, Raft, Refusal, Registry, Settings, StorageId,
 };
-use biglock::{NodeId, Stored, Time};
+use biglock::{NodeId, Payload, Stored, Time};
 use biglock_doubles::cluster::{
     Cluster, HEARTBEAT, MAX, Server, append, protected, settings, stored,
 };
@@ -207,6 +207,44 @@ fn the_id_of_a_removed_member_is_refused_unless_it_never_ran() {
             has_run.then(|| BadChange::UsedId(NodeId(2)).into())
         );
     }
+}
+
+#[test]
+fn an_id_that_the_registry_may_have_forgotten_is_refused() {
+    let mut cluster = start(true, vec![(1, &[1], folder(10))]);
+    leaders_without(&mut cluster, &[]);
+    let mut registry = cluster.raft(1).registry().unwrap().clone();
+    let removed = (2..=60).map(|id| (NodeId(id), Some(StorageId::REMOVED)));
+    registry.folders.extend(removed);
+    registry.limit_size();
+    let payload = Payload::Registry(registry.into());
+    (cluster.with_raft(1, |raft, at| raft.propose(at, payload))).unwrap();
+    leaders_without(&mut cluster, &[]);
+    for id in 2..=60 {
+        let why = force(&mut cluster, 1, add(id)).unwrap_err().to_string();
+        let advice = if id < 14 { "above 60" } else { "never used" };
+        assert!(why.contains(advice), "{id}: {why}");
+    }
+    force(&mut cluster, 1, add(61)).unwrap();
+}
+
+/// Server 3 fails right after its vote, so the first registry cannot be made while it is a member.
+#[test]
+fn no_member_comes_or_goes_unrecorded_before_the_first_registry() {
+    let founders = [1, 2, 3].map(|id| (id, ALL, folder(10 * id)));
+    let mut cluster = start(true, founders.into());
+    while cluster.leaders().is_empty() {
+        cluster.run(HEARTBEAT / 20, cluster.now + HEARTBEAT / 20, &[]);
+    }
+    assert_eq!(cluster.raft(1).registry(), None);
+    assert_eq!(leaders_without(&mut cluster, &[3]), [1]);
+    let why = force(&mut cluster, 1, add(4)).unwrap_err().to_string();
+    assert!(why.contains("node 3 does not reply"), "{why}");
+    force(&mut cluster, 1, Change::Remove(NodeId(3))).unwrap();
+    leaders_without(&mut cluster, &[3]);
+    let used = BadChange::UsedId(NodeId(3)).into();
+    assert_eq!(force(&mut cluster, 1, add(3)), Err(used));
+    force(&mut cluster, 1, add(4)).unwrap();
 }
 
 #[test]

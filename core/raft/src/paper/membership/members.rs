@@ -37,8 +37,8 @@ pub enum Change {
     /// Adds a node as a learner: it receives the log, but does not vote yet.
     ///
     /// The node needs an empty storage, and an ID that the cluster has never used. A former
-    /// member's ID is [refused](BadChange::UsedId). That check needs storages with an identity, and
-    /// remembers only the 48 highest IDs, including those of the current members.
+    /// member's ID is [refused](BadChange::UsedId). That check needs storages with an identity.
+    /// Once a cluster has used 48 IDs, it also refuses any ID below its 39 highest former ones.
     AddLearner {
         /// The ID of the node to add.
         id: NodeId,
