@@ -147,16 +147,18 @@ fn only_the_leader_can_start_an_election() {
 fn invalid_transfers_are_refused() {
     let mut cluster = Cluster::of(3);
     cluster.elect(1);
-    for to in [1, 9] {
-        let why = TransferRefused::NotAVoter(NodeId(to));
-        assert_eq!(transfer(&mut cluster, 1, to), Err(why));
-    }
+    let why = TransferRefused::NotAVoter(NodeId(9));
+    assert_eq!(transfer(&mut cluster, 1, 9), Err(why));
+    assert_eq!(transfer(&mut cluster, 1, 1), Ok(()), "it leads already");
+    assert_eq!(cluster.raft(1).transferring_to(), None);
     assert_eq!(
         transfer(&mut cluster, 2, 1),
         Err(TransferRefused::NotLeader)
     );
     transfer(&mut cluster, 1, 2).expect("it leads");
-    assert_eq!(transfer(&mut cluster, 1, 3), Err(TransferRefused::Pending));
+    for to in [1, 3] {
+        assert_eq!(transfer(&mut cluster, 1, to), Err(TransferRefused::Pending));
+    }
 }
 
 /// A transfer ends with its term.
