@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
-use biglock::raft::Room;
+use biglock::raft::{Room, Versions};
 use biglock::{
-    Clock, Config, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside, Term, Time,
+    Clock, Config, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside, Stopped, Term, Time,
 };
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt;
 use tracing_subscriber::prelude::*;
 
@@ -50,8 +50,13 @@ impl Lines {
 
     /// The lines that this thread logs in `body`.
     pub fn of(body: impl FnOnce()) -> Vec<String> {
+        Lines::at(LevelFilter::TRACE, body)
+    }
+
+    /// Like `of`, without the lines below `level`.
+    fn at(level: LevelFilter, body: impl FnOnce()) -> Vec<String> {
         let lines = Lines::default();
-        tracing::subscriber::with_default(lines.clone(), body);
+        tracing::subscriber::with_default(lines.clone().with(level), body);
         let lines = lines.0.lock().unwrap();
         lines.clone()
     }
@@ -150,6 +155,39 @@ fn votes_and_entries_are_logged_and_heartbeats_are_not() {
     ];
     let line = |(event, term)| format!("biglock::node node=1 term={term} message={event} ");
     assert_eq!(lines, expected.map(line));
+}
+
+#[test]
+fn a_node_that_stops_itself_logs_one_error() {
+    let broken = Stopped::Broken { section: "test" };
+    for (why, errors) in [(broken, 1), (Stopped::Shutdown, 0)] {
+        let (config, transport) = (Config::new(1, [1]), LocalNetwork::new().transport(1));
+        let node = Node::assemble(config, MemoryStorage::new(), transport, (), None).unwrap();
+        let stop = |_| drop(node.stop(&mut Outside::caller(), why.clone()));
+        let lines = Lines::at(LevelFilter::ERROR, || (0..2).for_each(stop));
+        assert_eq!(lines.len(), errors, "{lines:?}");
+        assert!(lines.iter().all(|line| line.contains(&why.to_string())));
+    }
+}
+
+#[test]
+fn an_upgrade_of_the_service_is_logged_once() {
+    let (config, transport) = (Config::new(1, [1]), LocalNetwork::new().transport(1));
+    let node = Node::assemble(config, MemoryStorage::new(), transport, (), None).unwrap();
+    let counts = [1, 2, 2].map(|service| {
+        let outside = &mut Outside::caller();
+        node.monitor().enter(outside, "set the version", |state| {
+            let versions = state.raft.applied_versions();
+            (state.raft).record_applied_versions(Versions {
+                service,
+                ..versions
+            })
+        });
+        let lines = Lines::at(LevelFilter::INFO, || node.check_leader(outside));
+        let is_upgrade = |line: &&String| line.contains("upgraded to version 2");
+        lines.iter().filter(is_upgrade).count()
+    });
+    assert_eq!(counts, [0, 1, 0]);
 }
 
 /// No voter answers, and the test's thread is the election thread.

@@ -56,6 +56,8 @@ struct TransferIo {
 #[derive(Default)]
 pub(super) struct DiskWatch {
     write: Option<Access>,
+    /// Whether the write in progress has no fsync. If it is fast, that says nothing about the disk.
+    pub(super) lacks_fsync: bool,
     transfer: Option<TransferIo>,
     /// Whether the transfer thread's batch ends with a check of the storage's files.
     pub(super) ends_with_check: bool,
@@ -87,7 +89,7 @@ impl DiskWatch {
             self.slow_in_a_row = self.slow_in_a_row.saturating_add(1);
             self.last_slow_end = now;
             self.last_slow_duration = took;
-        } else {
+        } else if !self.lacks_fsync {
             self.slow_in_a_row = 0;
         }
         if self.slow_in_a_row >= SLOW_IN_A_ROW && self.condition == DiskCondition::Healthy {

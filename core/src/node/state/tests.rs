@@ -10,7 +10,7 @@ use crate::raft::{
     Body, Change, Chunk, HeartbeatRound, NodeId, Payload, Position, RoleKind, SnapshotHead, Term,
     Verdict, VoteResult,
 };
-use crate::{Config, Entry, MemoryStorage, Message, Outside, StorageError, Stored};
+use crate::{Config, DiskCondition, Entry, MemoryStorage, Message, Outside, StorageError, Stored};
 
 /// A state that stays broken is detected once. Later sections read the reason, and must not panic
 /// too.
@@ -431,4 +431,32 @@ fn a_check_of_the_files_is_still_timed_after_a_failed_chunk() {
         state.finish_chunks(Time::from_millis(2000), 1);
         assert!(!state.disk_watch.hangs());
     }
+}
+
+/// Each commit is followed by a write of the marks, which has no fsync and so takes no time.
+#[test]
+fn fast_writes_of_the_marks_do_not_hide_a_slow_disk() {
+    let settings = Config::new(1, [1, 2, 3]).validate().unwrap();
+    let (mut now, mut stored) = (Time::ZERO, Stored::default());
+    stored.set_marks(Some(Default::default()));
+    let raft = Raft::new(StepContext { now, random: 0 }, settings, stored);
+    let mut state = NodeState::new(raft, Box::new(MemoryStorage::new()), Box::new(()), 0);
+    state.disk.is_instant = false;
+    let mut fast_writes = 0;
+    for index in 1..=4 {
+        for commit in [index - 1, index] {
+            now = now + Duration::from_millis(100);
+            let message = from_leader(entries(&vec![1; index as usize], commit));
+            state.receive(now, message);
+            let (storage, write) = state.take_write().expect("an entry or the marks");
+            if write.batch.changes_data() {
+                now = now + Duration::from_millis(200);
+            } else {
+                fast_writes += 1;
+            }
+            state.finish_write(now, storage, write.id, Ok(()));
+        }
+    }
+    assert_eq!(fast_writes, 4);
+    assert_eq!(state.disk_watch.status(now).condition, DiskCondition::Slow);
 }
