@@ -38,6 +38,8 @@ pub struct Node {
     /// The node's threads that have not been joined yet. The mutex is only held to add or remove a
     /// handle, never while joining.
     joinable: JoinHandles,
+    /// False if a model check runs the node's threads. A shutdown then only stops the node.
+    owns_threads: bool,
 }
 
 opaque_debug!(Node);

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::raft::{Change, ChangeRefused};
-use biglock::{ChangeError, LocalNetwork, MemoryStorage, NoLeader, NodeId, ReadError};
+use biglock::{
+    ChangeError, DiskStorage, LocalNetwork, MemoryStorage, NoLeader, NodeId, Outside, ReadError,
+};
 use biglock_doubles::HookedTransport;
 use biglock_doubles::watchdog::start_node;
 
@@ -55,6 +57,37 @@ fn a_change_does_not_wait_for_ever() {
         matches!(ended, Err(ChangeError::Refused(ChangeRefused::TooEarly))),
         "{ended:?}"
     );
+}
+
+/// A new cluster adds no node before its first registry, but the caller need not know that. The
+/// clock stands still, so the registry cannot wait for a heartbeat.
+#[test]
+fn an_addition_right_after_the_first_election_is_recorded() {
+    for n in [1, 3] {
+        let (root, network) = (tempfile::tempdir().unwrap(), LocalNetwork::new());
+        let start = |id: u64| {
+            let storage = DiskStorage::create(root.path().join(id.to_string()), id).unwrap();
+            Arc::new(start_node(config(id, n), storage, network.transport(id), ()).unwrap())
+        };
+        let nodes = Vec::from_iter((1..=n).map(start));
+        tick(&nodes[0], 300);
+        leader(&nodes[0]).unwrap();
+        let node = nodes[0].clone();
+        ends("change", move || node.change_members(&add(4, ""))).unwrap();
+        let monitor = nodes[0].internals().monitor();
+        let registry = monitor.enter(&mut Outside::caller(), "look", |state| {
+            state.raft.registry().cloned()
+        });
+        assert_eq!(registry.unwrap().folders.len() as u64, n);
+    }
+}
+
+#[test]
+fn a_transfer_to_the_leader_itself_succeeds() {
+    let bench = new_leader();
+    let before = bench.node.leadership();
+    assert_eq!(bench.node.transfer_leadership(1).unwrap(), before);
+    assert_eq!(bench.node.force_transfer_leadership(1).unwrap(), before);
 }
 
 /// Two of three nodes run. Without one of them, the cluster would stop.

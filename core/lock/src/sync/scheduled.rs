@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use loom::sync as checked;
+pub use loom::thread_local;
 
 pub use self::threads::{
     JoinHandle, JoinHandles, run_once, set_spawn_filter, set_spawn_limit, spawn,

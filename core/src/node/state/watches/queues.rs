@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 use std::ops::Bound::{self, Excluded, Unbounded};
 
-use super::WaitCondition;
+use super::{Cleanup, WaitCondition};
 use crate::Time;
 use crate::node::{Responder, Seen};
 use crate::raft::{NodeId, Raft, Term};
@@ -183,10 +183,12 @@ impl Watches {
         reached
     }
 
-    /// Removes all callers.
-    pub(crate) fn take_all(&mut self) -> Vec<Responder<Seen>> {
-        let all = std::mem::take(self).all.into_values();
-        all.map(|watch| watch.caller).collect()
+    /// Removes all callers whose wait ends when the node stops.
+    pub(in crate::node::state) fn take_all(&mut self, cleanup: Cleanup) -> Vec<Responder<Seen>> {
+        self.timers.clear();
+        let ends = |_: &Key, it: &mut Watch| !it.condition.outlasts_stop(it.deadline, cleanup);
+        let ended = self.all.extract_if(.., ends);
+        ended.map(|(_, watch)| watch.caller).collect()
     }
 
     /// Removes and returns some watches whose caller has given up, so that they do not accumulate.

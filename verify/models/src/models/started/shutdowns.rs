@@ -2,7 +2,7 @@
 //!
 //! Loom cannot run all six node threads in addition to two callers, so each search spawns only one
 //! node thread. The second call comes from another application thread, or from a proposal's
-//! callback.
+//! callback. It can also be `wait_until_stopped`.
 
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -18,10 +18,10 @@ use crate::world::{Cluster, Failure, Host, THREADS, World};
 
 pub const MODELS: &[Model] = &[Model {
     name: "started-two-shutdowns",
-    property: "two concurrent shutdowns agree on the result, join the threads and release the storage",
+    property: "two concurrent shutdowns agree on the result, and return once the threads are joined and the storage is released",
     threads: 3,
     goals: &[
-        "a call returns before the cleanup",
+        "a callback returns before the cleanup",
         "a shutdown on the apply thread",
         "both report a failure",
     ],
@@ -43,12 +43,23 @@ struct Race {
     parked: Mutex<Option<Thread>>,
 }
 
+type Method = fn(&Node) -> Result<(), Stopped>;
+
+fn wait_until_stopped(node: &Node) -> Result<(), Stopped> {
+    match node.wait_until_stopped() {
+        Stopped::Shutdown => Ok(()),
+        failure => Err(failure),
+    }
+}
+
 impl Race {
-    fn shut_down(&self) {
-        let result = self.node.get().expect("the node has started").shutdown();
+    fn call(&self, method: Method, is_callback: bool) {
+        let result = method(self.node.get().expect("the node has started"));
         assert!(self.host.view().stopped, "a node runs after its shutdown");
-        if self.world.released().is_empty() {
-            self.world.reached("a call returns before the cleanup");
+        // After a failure, `wait_until_stopped` need not wait for a shutdown that has yet to begin.
+        if !self.world.released().contains(&"storage") && result.is_ok() {
+            assert!(is_callback, "a shutdown returns while the storage is open");
+            self.world.reached("a callback returns before the cleanup");
         }
         locked(&self.results).push(result);
         locked(&self.parked).take().iter().for_each(Thread::unpark);
@@ -66,6 +77,13 @@ impl Race {
 fn two_shutdowns(world: &World) {
     let thread = world.choose(THREADS);
     let is_callback = thread == "apply" && world.choose([false, true]);
+    // The thread makes little difference to a caller that only waits.
+    let only_waits = matches!(thread, "disk" | "apply") && world.choose([false, true]);
+    let method: Method = if only_waits {
+        wait_until_stopped
+    } else {
+        Node::shutdown
+    };
     let mut cluster = Cluster::led(world, 1);
     let member = cluster.member(1).clone();
     let race = Arc::new(Race {
@@ -81,18 +99,18 @@ fn two_shutdowns(world: &World) {
             if outside.thread() == "apply" {
                 second.world.reached("a shutdown on the apply thread");
             }
-            second.shut_down();
+            second.call(method, true);
         });
         proposed.expect("the node leads");
         start(&mut cluster, thread, &race);
     } else {
         drop(member.node.propose("a"));
         start(&mut cluster, thread, &race);
-        checker::spawn(SECOND_CALLER, move || second.shut_down());
+        checker::spawn(SECOND_CALLER, move || second.call(method, false));
     }
 
     world.explore();
-    race.shut_down();
+    race.call(Node::shutdown, false);
     let results = race.await_both_results();
     // A thread cannot join itself, so the apply thread may outlive a shutdown in its callback.
     if !is_callback {
