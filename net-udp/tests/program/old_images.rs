@@ -4,6 +4,7 @@
 //! Node 1 leads and has the last write, node 2 is reverted, and node 3 misses the write.
 
 use std::fs;
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 
 use biglock::raft::Marks;
@@ -256,7 +257,10 @@ fn old_nodes_serve_nothing_until_a_mistaken_recovery_is_undone() {
     nodes.put("last");
     nodes.stop(1);
     let (recovered, _) = nodes.start_recovered(1, 1);
-    let words = ["node 1 now belongs to", "restart node 1 with its old"];
+    let words = [
+        "node 1 now belongs to",
+        "stop the process at the address of node 1",
+    ];
     [2, 3]
         .into_iter()
         .for_each(|id| nodes.expect_reason(id, &words));
@@ -265,23 +269,47 @@ fn old_nodes_serve_nothing_until_a_mistaken_recovery_is_undone() {
     assert_eq!(nodes.run(&["get", "key"]).stdout, "last\n");
 }
 
-#[test]
-fn a_restored_node_stops_the_old_ones_too() {
-    let mut nodes = Nodes::start();
+/// Restores a backup of the running cluster, stops node 1, and starts the result at its address.
+fn restore_in_place_of_the_first(nodes: &mut Nodes) -> Program {
     let backup = nodes.cluster.folder.path().join("backup");
     let (backup, data) = (backup.to_str().unwrap(), nodes.cluster.data(9));
     nodes.run(&["backup", backup]).succeeded();
     nodes.stop(1);
-    run(&[
-        "restore",
-        backup,
-        "--id=1",
-        "--data",
-        data.to_str().unwrap(),
-    ])
-    .succeeded();
+    let into = data.to_str().unwrap();
+    run(&["restore", backup, "--id=1", "--data", into]).succeeded();
     let address = &nodes.cluster.addresses[0];
-    let command = &mut node_command(1, address, &format!("1={address}"), &data);
-    let _restored = Program::start_node(command);
+    Program::start_node(&mut node_command(
+        1,
+        address,
+        &format!("1={address}"),
+        &data,
+    ))
+}
+
+#[test]
+fn a_restored_node_stops_the_old_ones_too() {
+    let mut nodes = Nodes::start();
+    let _restored = restore_in_place_of_the_first(&mut nodes);
     nodes.expect_reason(2, &["node 1 now belongs to"]);
+}
+
+/// Node 1 never runs at its new address, so the others keep trying the one that it has left.
+#[test]
+fn a_practice_restore_at_a_former_address_does_not_stop_the_cluster() {
+    let mut nodes = Nodes::start();
+    let unused = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let moved = format!("1={}", unused.local_addr().unwrap());
+    nodes.run(&["members", "move", &moved]).succeeded();
+    let _practice = restore_in_place_of_the_first(&mut nodes);
+    // It answers each request of the real cluster.
+    until(|| {
+        let json = status(&["--json", &nodes.cluster.addresses[0]]).stdout;
+        let report: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+        report["metrics"]["messages_received"].as_u64() > Some(0)
+    });
+    let servers = format!("--servers=2={}", nodes.cluster.addresses[1]);
+    for value in ["first", "second"] {
+        run(&["put", "key", value, &servers, "--timeout-ms=30000"]).succeeded();
+    }
+    assert!(nodes.status(2)["no_leader"].get("Superseded").is_none());
 }

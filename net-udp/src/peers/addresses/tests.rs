@@ -238,3 +238,17 @@ fn this_node_is_known_by_its_listed_address() {
     addresses.set_members(&founders(20));
     assert_eq!(addresses.own(Some(at(2))), Some(at(20)));
 }
+
+/// Port 99 stands for the source of a reply from behind a NAT.
+#[test]
+fn a_reply_is_unlisted_only_if_the_log_has_another_address() {
+    let configured = BTreeMap::from([(NodeId(2), at(2))]);
+    let mut addresses = Addresses::new(NodeId(1), configured, BTreeMap::new());
+    let unlisted = |it: &Addresses| [2, 20, 99].map(|port| it.is_unlisted(NodeId(2), at(port)));
+    addresses.set_members(&founders(0));
+    assert_eq!(unlisted(&addresses), [false; 3]);
+    addresses.set_members(&founders(20));
+    assert_eq!(unlisted(&addresses), [true, false, true]);
+    addresses.received_from(NodeId(2), at(20));
+    assert_eq!(unlisted(&addresses), [true, false, false]);
+}

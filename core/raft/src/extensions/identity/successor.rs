@@ -13,6 +13,7 @@
 //! # Limits
 //!
 //! The old nodes serve while they cannot reach the successor under a member's node ID and address.
+//! The transport must drop such an answer from any other address, which may be a practice restore.
 
 use biglock_base::Time;
 

@@ -61,9 +61,9 @@ pub(super) fn for_lost_entries(f: &mut fmt::Formatter<'_>) -> fmt::Result {
 pub(super) fn for_successor(f: &mut fmt::Formatter<'_>, by: NodeId) -> fmt::Result {
     write!(
         f,
-        ". Stop this node and the other old ones, and keep their data directories until you have \
-         checked the new cluster's data. To return to this cluster instead, restart {by} with its \
-         old data directory"
+        ". If that is a mistake or a practice restore, stop the process at the address of {by}, \
+         and this cluster will continue. Otherwise, stop this node and the other old ones, and \
+         keep their data directories until you have checked the new cluster's data"
     )
 }
 
