@@ -4,6 +4,9 @@
 //! *period*. It accepts a datagram only if the datagram carries one of its recent tickets and a new
 //! sequence number. A sender that has no ticket requests one, and queues its datagram meanwhile.
 //!
+//! A socket can also [split](Tickets::split_period) the current period. All tickets stay valid, but
+//! a datagram's ticket then shows whether its sender has heard from the socket since the split.
+//!
 //! The public items are exported through `internals`, for the model checks.
 
 use std::collections::BTreeMap;
@@ -16,7 +19,7 @@ use biglock::lock::opaque_debug;
 
 use super::replay_window::ReplayWindow;
 
-/// A ticket is valid in the period in which it was issued, and in the next one.
+/// A ticket is valid in the minute in which it was issued, and in the next one.
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// How often a node sends fresh tickets to its peers, so that they always hold a valid ticket.
@@ -44,7 +47,7 @@ const MAX_WAITING: usize = 64;
 pub struct Ticket {
     /// The random ID of the issuing socket.
     pub process: u64,
-    /// The issuer's one-minute period at the time of issue, counted from 1.
+    /// The issuer's period at the time of issue, counted from 1. A period lasts at most a minute.
     pub period: u32,
 }
 
@@ -114,6 +117,8 @@ pub struct Tickets {
     /// An offset that is added to the number of the current one-minute period. Raising it acts like
     /// moving the clock forward, so the tickets that we have issued expire early.
     skipped: u32,
+    /// The number of splits in each recent minute. They raise `skipped`, but expire no ticket.
+    splits: BTreeMap<u32, u32>,
     /// The sequence number of the last datagram sent.
     number: u64,
     processes: BTreeMap<u64, Process>,
@@ -128,8 +133,8 @@ struct Process {
     period: u32,
     /// When we last received the peer's newest ticket.
     received: Time,
-    /// The one-minute period, by our own clock, in which we last accepted a datagram from this
-    /// peer. Used to decide when the peer can safely be forgotten.
+    /// Our own period in which we last accepted a datagram from this peer. Used to decide when the
+    /// peer can safely be forgotten.
     used: u32,
     arrived: ReplayWindow,
 }
@@ -160,6 +165,7 @@ impl Tickets {
             me: id.max(1),
             salt,
             skipped: 0,
+            splits: BTreeMap::new(),
             number: MARK,
             processes: BTreeMap::new(),
             routes: BTreeMap::new(),
@@ -167,8 +173,21 @@ impl Tickets {
     }
 
     fn period(&self, now: Time) -> u32 {
-        let periods = now.since(Time::ZERO).as_secs() / PERIOD.as_secs();
-        1 + self.skipped + periods as u32
+        1 + self.skipped + minute(now)
+    }
+
+    /// The period of the oldest valid ticket.
+    fn oldest_period(&self, now: Time) -> u32 {
+        let splits = self.splits.range(minute(now).saturating_sub(1)..);
+        self.period(now) - 1 - splits.map(|(_, count)| count).sum::<u32>()
+    }
+
+    /// Begins a new period and returns it. Only tickets issued from now on have it or a later one.
+    pub(crate) fn split_period(&mut self, now: Time) -> u32 {
+        self.splits.retain(|earlier, _| earlier + 1 >= minute(now));
+        *self.splits.entry(minute(now)).or_default() += 1;
+        self.skipped += 1;
+        self.period(now)
     }
 
     fn header(&mut self, now: Time, kind: Kind, to: Ticket) -> Header {
@@ -233,9 +252,8 @@ impl Tickets {
         header: Header,
         content: &[u8],
     ) -> Admission {
-        let period = self.period(now);
-        let valid = header.to.process == self.me
-            && (header.to.period == period || header.to.period + 1 == period);
+        let periods = self.oldest_period(now)..=self.period(now);
+        let valid = header.to.process == self.me && periods.contains(&header.to.period);
         if header.from.process == self.me {
             // One of our own datagrams was reflected back to us.
             return Admission::refused();
@@ -311,10 +329,11 @@ impl Tickets {
     /// only peers whose tickets have expired. If that frees no space, we invalidate all tickets
     /// that we have issued, and evict every peer.
     fn make_room(&mut self, now: Time) {
-        let period = self.period(now);
-        self.processes.retain(|_, known| known.used + 1 >= period);
+        let oldest = self.oldest_period(now);
+        self.processes.retain(|_, known| known.used >= oldest);
         if self.processes.len() >= MAX_PEERS {
             self.skipped += 2;
+            self.splits.clear();
             self.processes.clear();
         }
         let processes = &self.processes;
@@ -323,6 +342,10 @@ impl Tickets {
             known || !route.waiting.is_empty()
         });
     }
+}
+
+fn minute(now: Time) -> u32 {
+    (now.since(Time::ZERO).as_secs() / PERIOD.as_secs()) as u32
 }
 
 impl Admission {

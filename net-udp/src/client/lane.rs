@@ -222,6 +222,11 @@ impl Lane {
         self.state.attempts
     }
 
+    /// Whether the previous request may still run, whatever its final reply said.
+    pub(super) fn has_stray_attempt(&self) -> bool {
+        self.state.has_stray_attempt
+    }
+
     pub(super) fn timers(&self) -> Timers {
         self.state.timers
     }

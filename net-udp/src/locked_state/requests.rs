@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use biglock::Time;
+use biglock::raft::Members;
+use biglock::{Term, Time};
 
 use crate::codec::{Outcome, Refused};
 
 /// How many recent membership changes and leadership transfers are remembered.
 const MAX_CHANGES: usize = 32;
 
-/// How many final outcomes of such requests are remembered.
+/// How many final outcomes of such requests are remembered, and how many challenges.
 const MAX_OUTCOMES: usize = 256;
 
 /// Identifies a request as `(client ID, request ID)`.
@@ -27,6 +28,10 @@ pub(crate) struct Requests {
     /// The final outcomes of recent membership changes and leadership transfers. These requests
     /// have no session, so a late duplicate would otherwise run again, and undo a later change.
     outcomes: VecDeque<(RequestId, Outcome)>,
+    /// The earliest ticket period with which each such request may run; see `server/freshness.rs`.
+    challenges: VecDeque<(RequestId, u32)>,
+    /// The term and the members for which the challenges hold.
+    scope: (Term, Members),
 }
 
 impl Requests {
@@ -60,7 +65,29 @@ impl Requests {
         if is_final && self.outcome_of(id).is_none() {
             self.outcomes.truncate(MAX_OUTCOMES - 1);
             self.outcomes.push_front((id, outcome.clone()));
+            self.challenges.retain(|(other, _)| *other != id);
         }
+    }
+
+    /// Returns the earliest ticket period with which this request may run in this term and with
+    /// these members. If the request has none yet, takes one from `new_period`.
+    pub(crate) fn challenge(
+        &mut self,
+        id: RequestId,
+        (term, members): (Term, &Members),
+        new_period: impl FnOnce() -> u32,
+    ) -> u32 {
+        if (self.scope.0, &self.scope.1) != (term, members) {
+            self.scope = (term, members.clone());
+            self.challenges.clear();
+        }
+        if let Some((_, period)) = self.challenges.iter().find(|(other, _)| *other == id) {
+            return *period;
+        }
+        let period = new_period();
+        self.challenges.truncate(MAX_OUTCOMES - 1);
+        self.challenges.push_front((id, period));
+        period
     }
 
     pub(crate) fn outcome_of(&self, id: RequestId) -> Option<&Outcome> {
@@ -79,5 +106,27 @@ impl Requests {
         }
         self.changes.push_back((id, now));
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use biglock::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_challenge_ends_with_the_term_the_members_or_the_outcome() {
+        let (mut requests, id) = (Requests::default(), (1, 1));
+        let [one, other] = [1, 2].map(|id| Members::voting([NodeId(id)]));
+        assert_eq!(requests.challenge(id, (Term(1), &one), || 1), 1);
+        assert_eq!(requests.challenge(id, (Term(1), &one), || 2), 1);
+        assert_eq!(requests.challenge(id, (Term(2), &one), || 3), 3);
+        assert_eq!(requests.challenge(id, (Term(2), &other), || 4), 4);
+        for xid in 1..=1 + MAX_OUTCOMES as u64 {
+            requests.record_outcome((1, xid), &Outcome::Refused(Refused::Silent));
+        }
+        assert_eq!(requests.outcome_of(id), None);
+        assert_eq!(requests.challenge(id, (Term(2), &other), || 5), 5);
     }
 }

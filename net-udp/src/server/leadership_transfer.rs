@@ -19,6 +19,7 @@ impl Server {
         &mut self,
         outside: &mut Outside,
         open: &OpenRequest,
+        ticket: Option<u32>,
         to: NodeId,
         force: bool,
     ) -> Outcome {
@@ -34,6 +35,9 @@ impl Server {
                 None => not_leader(None),
                 Some(_) => failed,
             };
+        }
+        if let Err(outcome) = self.check_fresh(outside, open, ticket) {
+            return outcome;
         }
         let begun = if !force || status.leader != Some(status.id) {
             node.begin_transfer(outside, to)

@@ -116,3 +116,17 @@ fn many_clients_neither_fill_the_memory_nor_permit_a_replay() {
     assert!(b.processes.len() <= MAX_PEERS);
     assert!(b.incoming(second(0), at(1), old, b"x").refused);
 }
+
+#[test]
+fn a_split_tells_later_tickets_from_earlier_ones_and_changes_no_lifetime() {
+    let (mut a, mut b) = (Tickets::new(1, 0), Tickets::new(2, 0));
+    exchange(second(59), &mut a, &mut b);
+    let [early, late] = [(); 2].map(|()| a.outgoing(second(59), at(2), b"x"));
+    for time in [59, 59, 60, 119] {
+        assert!(b.split_period(second(time)) > early.to.period);
+    }
+    assert!(!b.incoming(second(119), at(1), early, b"x").refused);
+    assert!(b.incoming(second(120), at(1), late, b"x").refused);
+    let split = b.split_period(second(120));
+    assert_eq!(exchange(second(120), &mut a, &mut b).to.period, split);
+}

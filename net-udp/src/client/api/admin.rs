@@ -22,6 +22,8 @@ pub(super) struct Admin<'a> {
     client: &'a Client,
     /// `None` only while the lane is being returned.
     lane: Option<Box<Lane>>,
+    /// Whether some request of this operation may still run, whatever its final reply said.
+    has_stray_attempt: bool,
 }
 
 impl Client {
@@ -88,7 +90,11 @@ impl Client {
         });
         let lane = Lane::of(shared, loan.ok_or(ClientError::Closed)?);
         let lane = Some(lane.map_err(ClientError::Socket)?);
-        Ok(Admin { client: self, lane })
+        Ok(Admin {
+            client: self,
+            lane,
+            has_stray_attempt: false,
+        })
     }
 }
 
@@ -131,13 +137,27 @@ impl Admin<'_> {
             self.timeout(),
         );
         let caller = &mut OneCaller { timeout, deadline };
-        match self.lane().request(context, (ask, target), caller)? {
+        let outcome = self.lane().request(context, (ask, target), caller)?;
+        self.has_stray_attempt |= self.lane().has_stray_attempt();
+        match outcome {
             Outcome::TooLarge { size, limit } => Err(ClientError::TooLarge {
                 size,
                 limit,
                 may_have_run: self.lane().attempts() > 1,
             }),
             outcome => Ok(outcome),
+        }
+    }
+
+    /// Turns a refusal into [`ClientError::RefusedInDoubt`] if an attempt may still run.
+    pub(super) fn add_doubt(&self, error: ClientError) -> ClientError {
+        match error {
+            ClientError::Refused(why)
+                if self.has_stray_attempt && !matches!(why, Refused::NotTransferred(_)) =>
+            {
+                ClientError::RefusedInDoubt(why)
+            }
+            other => other,
         }
     }
 
@@ -172,7 +192,7 @@ impl Admin<'_> {
                 Err(why @ ClientError::TimedOut { .. }) => Err(why.having_sent(true)),
                 _ => Err(Refused::NotTransferred(to).into()),
             },
-            other => Err(ClientError::of(other)),
+            other => Err(self.add_doubt(ClientError::of(other))),
         }
     }
 

@@ -25,10 +25,9 @@ impl Client {
     /// made the change and a retry then been refused. To detect this, the client checks the list of
     /// [members](Client::members) after a refusal.
     ///
-    /// The network can deliver a request late or twice. The leader that answered the request
-    /// recognizes the duplicate, but a new or restarted leader may run the change again. With
-    /// [keys](crate::Keys), this can happen only to an earlier attempt that the network has
-    /// delayed, by at most two minutes.
+    /// The network can deliver a request late or twice. With [keys](crate::Keys), it has no effect
+    /// once this call has returned `Ok` or [`ClientError::Refused`]. Without keys, a new or
+    /// restarted leader may run the change again.
     ///
     /// [`Change::Promote`] waits for the learner to catch up, for up to half of the
     /// [timeout](crate::ClientConfig::timeout). A change that would make the cluster unavailable is
@@ -46,7 +45,7 @@ impl Client {
             match result {
                 Err(ClientError::Refused(Refused::CatchingUp { .. } | Refused::Silent))
                     if waited < max_wait => {}
-                result => return result,
+                result => return result.map_err(|why| admin.add_doubt(why)),
             }
             let pause = (waited / 4).clamp(SHORTEST, LONGEST_PAUSE);
             admin.pause(pause.min(max_wait - waited));
@@ -78,7 +77,7 @@ impl Client {
             {
                 Ok(())
             }
-            result => result,
+            result => result.map_err(|why| admin.add_doubt(why)),
         }
     }
 
@@ -90,7 +89,8 @@ impl Client {
     /// If the change is invalid, or there is no answer in time.
     pub fn force_change_members(&self, change: Change) -> Result<(), ClientError> {
         let mut admin = self.admin()?;
-        admin.change(change, AnyAsk::ForceChange, admin.until())
+        let result = admin.change(change, AnyAsk::ForceChange, admin.until());
+        result.map_err(|why| admin.add_doubt(why))
     }
 }
 

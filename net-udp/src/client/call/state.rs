@@ -61,6 +61,9 @@ pub(crate) struct ClientState {
     /// The recipient of each attempt at that request, except for those answered with `NotLeader`,
     /// and the sender of the final reply. `NO_NODE` stands for an unknown node.
     pub(crate) recipients: Vec<NodeId>,
+    /// Whether that request was a membership change or leadership transfer that may still run,
+    /// whatever its final reply said.
+    pub(crate) has_stray_attempt: bool,
     /// Whether `Busy` ends the current request, if it comes from a node that takes batches.
     pub(crate) ends_if_busy: bool,
     pub(crate) random: Rng,
@@ -171,6 +174,7 @@ impl ClientState {
             number: 0,
             attempts: 0,
             recipients: Vec::new(),
+            has_stray_attempt: false,
             ends_if_busy: false,
             batch_test: BatchTest::default(),
             random: for_calls,

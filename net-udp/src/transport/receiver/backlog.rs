@@ -41,6 +41,8 @@ pub(crate) struct Arrival {
     pub(crate) request: ClientRequest<AnyAsk>,
     pub(crate) from: Origin,
     pub(crate) long_reply: bool,
+    /// The period of the ticket that the request carried. `None` on a node without keys.
+    pub(crate) ticket: Option<u32>,
     /// The length of the datagram, or of the reassembled message.
     pub(crate) length: usize,
     /// Whether the request came in fragments, and is not a batch.

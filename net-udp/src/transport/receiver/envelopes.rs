@@ -58,6 +58,7 @@ impl Receiver {
             for (datagram, to) in &it.admission.waiting {
                 let _ = link.send(outside, datagram, *to);
             }
+            self.ticket = Some(it.header.to.period);
             match payload {
                 Ok(Some(payload)) => self.take(outside, payload, origin),
                 Ok(None) => {}

@@ -89,6 +89,7 @@ impl Receiver {
                         own,
                     },
                     long_reply: true,
+                    ticket: self.ticket,
                     length,
                 };
                 self.serve_or_queue(outside, arrival);

@@ -10,6 +10,7 @@ fn arrival(client: u64, xid: u64) -> Arrival {
             own: None,
         },
         long_reply: true,
+        ticket: None,
         length: 1024 - OVERHEAD,
         is_fragmented: false,
     }

@@ -11,6 +11,7 @@
 //! meant for that client.
 
 mod caller;
+mod changes;
 mod faults;
 mod machine;
 mod site;
@@ -112,6 +113,14 @@ pub(crate) const MODELS: &[Model] = &[
         name: "real-client-isolated",
         property: "a command that has lost its reply stays in doubt while no node knows a leader",
         body: isolated,
+        ..REAL_CLIENT
+    },
+    Model {
+        name: "real-client-late-changes",
+        property: "with keys, a delayed membership change or transfer undoes no later one",
+        rules: &["transport"],
+        goals: &[CHECKED, changes::NEXT_LEADER],
+        body: changes::late_changes,
         ..REAL_CLIENT
     },
     Model {

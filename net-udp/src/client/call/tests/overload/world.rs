@@ -166,6 +166,7 @@ impl World {
                 own: None,
             },
             long_reply: true,
+            ticket: None,
             length: datagram.len(),
             is_fragmented: false,
         };

@@ -395,7 +395,8 @@ fn check(world: &World, scene: &mut Scene, has_aged: bool, waiting: &[u64]) {
     cluster.check_replays(world);
     service::drain(&mut cluster.client);
     for (xid, request) in asked.iter() {
-        let mut outcomes = cluster.client.take_outcomes(*xid);
+        let ask = (request.ask)(cluster.session);
+        let mut outcomes = service::take_outcomes(&mut cluster.client, *xid, &ask);
         assert!(
             !leads || outcomes.len() < 2,
             "{} gets the replies {outcomes:?}",

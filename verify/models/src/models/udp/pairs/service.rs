@@ -38,7 +38,27 @@ pub(super) fn call(client: &mut Client, xid: u64, ask: &AnyAsk) -> Option<Outcom
     client.take_outcomes(xid);
     client.request(xid, ask);
     drain(client);
-    client.take_outcomes(xid).pop()
+    take_outcomes(client, xid, ask).pop()
+}
+
+/// The replies to a request. A leader with keys runs a membership change or leadership transfer
+/// only if the client repeats it, so this answers such a challenge, once.
+pub(super) fn take_outcomes(client: &mut Client, xid: u64, ask: &AnyAsk) -> Vec<Outcome> {
+    use AnyAsk::{Change, ForceChange, ForceTransfer, Move, Transfer};
+    let (process, outcomes) = (client.net.process(1), client.take_outcomes(xid));
+    let is_challenge = outcomes.first() == Some(&Outcome::NotLeader { leader: None })
+        && process.config().keys.is_some()
+        && process.record().leads;
+    match ask {
+        Change(_) | ForceChange(_) | Move { .. } | Transfer(_) | ForceTransfer(_)
+            if is_challenge =>
+        {
+            client.request(xid, ask);
+            drain(client);
+            client.take_outcomes(xid)
+        }
+        _ => outcomes,
+    }
 }
 
 /// Asserts that `outcome` is what a running node may answer to `request`.

@@ -97,6 +97,16 @@ impl Caller {
         self.system.state().site.budget = budget.into();
     }
 
+    /// A clone of the client, for calls that this type does not check.
+    pub(super) fn client(&self) -> Client {
+        self.client.clone()
+    }
+
+    /// Delivers the datagrams that were held back during such calls.
+    pub(super) fn release_held(&self) {
+        (0..2).for_each(|_| self.system.state().site.end_call());
+    }
+
     pub(super) fn pause(&mut self, time: Duration) {
         let site = &mut self.system.state().site;
         site.run(site.now() + time, |_| false);

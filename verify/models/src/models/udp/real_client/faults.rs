@@ -29,6 +29,8 @@ pub(super) enum Fault {
     Replayed,
     /// The datagram is held back until the call after the current one has ended.
     Held,
+    /// Like `Held`, and the leader begins to transfer its leadership to node 2.
+    HeldAtTransfer,
     /// Just before this datagram, the client receives duplicates of everything that was sent to an
     /// earlier client on the same port.
     StaleReplies {
@@ -72,6 +74,7 @@ impl Fault {
         }
         let delays: &[Duration] = match self {
             Fault::Lost | Fault::Held | Fault::SessionEnds | Fault::LeaderStops(_) => &[],
+            Fault::HeldAtTransfer => &[],
             Fault::Late => &[LATE],
             Fault::Replayed => &[LATENCY, REPLAY],
             _ => &[LATENCY],
@@ -79,7 +82,7 @@ impl Fault {
         for delay in delays {
             site.schedule(*delay, Event::Arrival(datagram.clone()));
         }
-        if self == Fault::Held {
+        if matches!(self, Fault::Held | Fault::HeldAtTransfer) {
             site.held.push((site.ended_calls + 2, datagram));
         }
         self.change(site)
@@ -93,6 +96,10 @@ impl Fault {
         };
         match self {
             Fault::Lost | Fault::Replayed | Fault::Held | Fault::StaleReplies { .. } => REPLAY,
+            Fault::HeldAtTransfer => {
+                site.machines[0].transfer_to(2);
+                ELECTION
+            }
             Fault::Late => LATE,
             Fault::SendsFail => begin(&mut site.outages.sends),
             Fault::RequestsLost => begin(&mut site.outages.requests),

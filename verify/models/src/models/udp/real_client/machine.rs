@@ -78,6 +78,7 @@ impl Machine {
         let storage = Folder(folder, MemoryStorage::new());
         let mut process = Process::assemble(world, (udp, clock.clone()), config, storage, seed);
         process.record().replies = true;
+        process.record().follows_members = true;
         let state = process.clone();
         let reader = move |question: &[u8]| {
             let padding = vec![0; padding(question.len())];
@@ -112,6 +113,13 @@ impl Machine {
 
     pub(super) fn leads(&self) -> bool {
         self.state == State::Runs && self.peer.process.record().leads
+    }
+
+    /// Begins a leadership transfer, if this node can.
+    pub(super) fn transfer_to(&mut self, id: u64) {
+        let _may_not_lead =
+            (self.peer.process.node).begin_transfer(&mut Outside::caller(), NodeId(id));
+        self.due = Time::ZERO;
     }
 
     /// The first byte (the call's number) of each command that this node has applied.
