@@ -29,6 +29,9 @@ pub(super) enum Comparison {
 
 const UNSTABLE: &str = "each round trip changes it again";
 
+/// A hash map of two entries has the same order in this many copies with a probability of 2^-40.
+const ORDER_TRIALS: usize = 40;
+
 fn misread<T>(why: impl std::fmt::Display) -> Result<T, String> {
     Err(format!("it decodes as another value, because {why}"))
 }
@@ -107,13 +110,12 @@ impl Encoded {
         if let Some(why) = written.misread_variant::<T>(&read, plain, comparison) {
             return misread(why);
         }
-        let again = decode(&again).ok();
-        let Some(again) = again.filter(|again| checksum(again) == Some(sum)) else {
+        let copy = decode(&again).ok();
+        let Some(copy) = copy.filter(|copy| checksum(copy) == Some(sum)) else {
             return Err("it decodes as another value, as after a skipped variant".into());
         };
         if comparison == Comparison::Content {
-            let is_stable = Content::of(&again) == read.content;
-            drop(again);
+            let is_stable = is_stable(read.content, &again, copy, decode);
             if let Some(why) = written.misread_part::<T>(&read, plain) {
                 return misread(why);
             }
@@ -141,10 +143,28 @@ pub(super) fn check_received<T: Serialize + DeserializeOwned>(
     {
         return misread(why);
     }
-    if !decode::<T>(&again).is_ok_and(|copy| Content::of(&copy) == Content::of(value)) {
+    if !decode::<T>(&again).is_ok_and(|copy| is_stable(Content::of(value), &again, copy, decode)) {
         return misread(UNSTABLE);
     }
     Ok(())
+}
+
+/// Whether a round trip has left a value unchanged. The value has the content `before` and the
+/// encoding `bytes`, from which `copy` was decoded.
+///
+/// A hash map that is written as text, such as JSON, changes its order at random. The verdict must
+/// not depend on that, so the same bytes in another order count as unchanged if decoding is random.
+/// A conversion that always swaps bytes does not pass.
+fn is_stable<T: Serialize>(before: Content, bytes: &[u8], copy: T, decode: Decode<T>) -> bool {
+    let after = Content::of(&copy);
+    if after == before {
+        return true;
+    }
+    let is_reordered =
+        codec::try_encode(&copy).is_ok_and(|it| byte_counts(&it) == byte_counts(bytes));
+    drop(copy);
+    let differs = |_| decode(bytes).is_ok_and(|other| Content::of(&other) != after);
+    is_reordered && (0..ORDER_TRIALS).any(differs)
 }
 
 fn byte_counts(bytes: &[u8]) -> [usize; 256] {

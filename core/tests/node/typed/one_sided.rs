@@ -272,6 +272,31 @@ fn maps_sets_heaps_and_floats_pass() {
     });
 }
 
+/// The order within such a text is random, and differs from that of the decoded copy.
+#[test]
+fn a_hash_set_that_is_written_as_text_passes_but_reversed_text_does_not() {
+    fn join<S: Serializer>(set: &HashSet<String>, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&Vec::from_iter(set.iter().cloned()).join(","))
+    }
+    fn split<'de, D: Deserializer<'de>>(from: D) -> Result<HashSet<String>, D::Error> {
+        Ok(String::deserialize(from)?
+            .split(',')
+            .map(Into::into)
+            .collect())
+    }
+    fn reverse<S: Serializer>(text: &str, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(&String::from_iter(text.chars().rev()))
+    }
+    data! {
+        struct Tags { #[serde(serialize_with = "join", deserialize_with = "split")] all: HashSet<String> }
+        struct Name { #[serde(serialize_with = "reverse")] text: String }
+    }
+    always_passes(|[a, ..]| Tags {
+        all: (0..2 + a % 3).map(|tag| tag.to_string()).collect(),
+    });
+    is_never_misread(|[a, ..]| Name { text: text(a) });
+}
+
 #[test]
 fn types_that_normalise_themselves_pass() {
     fn clamp<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
