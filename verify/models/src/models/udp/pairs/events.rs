@@ -288,7 +288,7 @@ const MAIN: [(Setting, Selection); 6] = [
         |name| [LOOKUP_ENDS, RELOAD, ADDITION, PERIOD_ENDS, SEND, MESSAGE, REPLY].contains(&name)),
     (Setting::leader(true, LOOKUP),
         |name| [LOOKUP_ENDS, RELOAD, ADDITION, PERIOD_ENDS, SEND, MESSAGE, ANSWER, BACKUP_STARTS,
-            "end of a backup"].contains(&name)),
+            "end of a backup", "transfer"].contains(&name)),
     (Setting::leader(false, LOOKUP),
         |name| [PERIOD_ENDS, BACKUP_STARTS, STOP_OF_TRANSPORT, "backup", "other backup"]
             .contains(&name)),

@@ -42,23 +42,24 @@ pub(super) fn call(client: &mut Client, xid: u64, ask: &AnyAsk) -> Option<Outcom
 }
 
 /// The replies to a request. A leader with keys runs a membership change or leadership transfer
-/// only if the client repeats it, so this answers such a challenge, once.
+/// only if the client repeats it, and once more if the race has changed the members meanwhile.
 pub(super) fn take_outcomes(client: &mut Client, xid: u64, ask: &AnyAsk) -> Vec<Outcome> {
     use AnyAsk::{Change, ForceChange, ForceTransfer, Move, Transfer};
-    let (process, outcomes) = (client.net.process(1), client.take_outcomes(xid));
-    let is_challenge = outcomes.first() == Some(&Outcome::NotLeader { leader: None })
-        && process.config().keys.is_some()
-        && process.record().leads;
-    match ask {
+    let process = client.net.process(1);
+    let is_change = matches!(
+        ask,
         Change(_) | ForceChange(_) | Move { .. } | Transfer(_) | ForceTransfer(_)
-            if is_challenge =>
-        {
+    );
+    let may_challenge = is_change && process.config().keys.is_some() && process.record().leads;
+    let mut outcomes = client.take_outcomes(xid);
+    for _ in 0..2 {
+        if may_challenge && outcomes.first() == Some(&Outcome::NotLeader { leader: None }) {
             client.request(xid, ask);
             drain(client);
-            client.take_outcomes(xid)
+            outcomes = client.take_outcomes(xid);
         }
-        _ => outcomes,
     }
+    outcomes
 }
 
 /// Asserts that `outcome` is what a running node may answer to `request`.

@@ -38,7 +38,6 @@ pub(super) fn late_changes(world: &World) {
         add(&client, CORRECTED).expect(works);
     }
 
-    world.explore();
     caller.allow(&[&[Held, HeldAtTransfer]]);
     let result = match delayed {
         "transfer" => client.transfer_leadership(3),
