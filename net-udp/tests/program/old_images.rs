@@ -301,13 +301,10 @@ fn a_practice_restore_at_a_former_address_does_not_stop_the_cluster() {
     let moved = format!("1={}", unused.local_addr().unwrap());
     nodes.run(&["members", "move", &moved]).succeeded();
     let _practice = restore_in_place_of_the_first(&mut nodes);
-    // It answers each request of the real cluster.
-    until(|| {
-        let json = status(&["--json", &nodes.cluster.addresses[0]]).stdout;
-        let report: serde_json::Value = serde_json::from_str(&json).expect("JSON");
-        report["metrics"]["messages_received"].as_u64() > Some(0)
-    });
     let servers = format!("--servers=2={}", nodes.cluster.addresses[1]);
+    // Only the leader is certain to send to node 1.
+    run(&["transfer", "2", &servers, "--timeout-ms=30000"]).succeeded();
+    nodes.node(2).error_line(&["Unless that is a practice"]);
     for value in ["first", "second"] {
         run(&["put", "key", value, &servers, "--timeout-ms=30000"]).succeeded();
     }

@@ -58,7 +58,7 @@ fn make_voter(cluster: &Cluster, client: &Client, node: &Peer, force: bool) -> a
         // Adding an existing member again changes nothing, and succeeds only if the address
         // matches. Use that to have the leader verify the address.
         match client.change_members(learner.clone()) {
-            Err(ClientError::Refused(_)) => ensure!(
+            Err(ClientError::Refused(_) | ClientError::RefusedInDoubt(_)) => ensure!(
                 is_own_name(addr, listed, cluster.timeout()),
                 "it is already a member, at {listed}, which is not {addr}{}: correct the address, \
                  or move the node with {}",
