@@ -23,7 +23,7 @@ pub(crate) mod tickets;
 
 #[cfg(test)]
 pub(crate) use envelope::OVERHEAD;
-pub(crate) use envelope::{OUTDATED, Refused, is_max_datagram, is_sealed, open, room, seal};
+pub(crate) use envelope::{Refused, is_max_datagram, is_sealed, open, room, seal};
 pub use key_paths::may_be_key;
 pub(crate) use keys::KeyRing;
 pub use keys::{Fingerprint, KeyError, Keys};

@@ -16,7 +16,7 @@
 //! | one | the state is slow to encode | snapshots take at most a tenth of the time |
 //! | all | a typed service with a timer | its own choice of commands; the timer fires |
 //! | all | the storage cannot tell its free space | a refusal after a failed snapshot |
-//! | two or all | nodes without a `growth_check`, as in 0.4.0 | they count as having room |
+//! | two or all | nodes without a `growth_check` | they count as having room |
 //!
 //! `net-udp/tests/client/full_disk.rs` covers remote clients.
 

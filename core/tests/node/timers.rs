@@ -25,7 +25,7 @@ enum Quirk {
     None,
     /// Its state outlives its node.
     OnDisk,
-    /// Names no deadline, so its node acts like one of release 0.4.0.
+    /// Names no deadline, so its node fires no timers.
     WithoutTimers,
     NeverExpires,
     HugeCommand,

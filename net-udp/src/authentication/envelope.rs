@@ -39,16 +39,10 @@ const FILLER: [u8; 8] = [0; 8];
 pub(crate) enum Refused {
     /// The tag is missing or wrong: the sender has none of our keys, or the datagram was altered.
     Unauthenticated,
-    /// The sender has one of our keys, but does not encrypt. See [`OUTDATED`].
-    Outdated,
     /// The datagram may be a replay: its sequence number is a duplicate or too old, or its ticket
     /// has expired or was issued by another process.
     Replayed,
 }
-
-/// The cause of [`Refused::Outdated`] and its remedy. It completes the sentence "the node ...".
-pub(crate) const OUTDATED: &str =
-    "runs Biglock 0.3.16 or earlier, which is no longer supported: upgrade it to 0.4.0 or later";
 
 thread_local! {
     /// Reused by `seal`, to avoid an allocation per datagram.
@@ -148,9 +142,8 @@ pub(crate) fn open(
         let parts = sealed.split_last_chunk::<HASH>();
         let verified = parts.filter(|(signed, hash)| keys.verify(signed, **hash));
         let (signed, _) = verified.ok_or(Refused::Unauthenticated)?;
-        // The MAC is checked first, so that a sender with another key is not taken for outdated.
         if header.number & MARK == 0 {
-            return Err(Refused::Outdated);
+            return Err(Refused::Unauthenticated);
         }
         // A sender that sets the mark encrypts every payload for this socket. So an unencrypted
         // payload was meant for another process.

@@ -19,11 +19,6 @@ pub(crate) struct Knowledge {
 }
 
 impl Knowledge {
-    /// Whether the node that gets the next request takes batches. `None` if that is unknown.
-    pub(super) fn takes_batches(&self) -> Option<bool> {
-        self.servers.takes_batches(self.first_node)
-    }
-
     /// Whether `other` may replace this knowledge without undoing the binding.
     pub(super) fn may_become(&self, other: &Knowledge) -> bool {
         let bound = self.binding.bound_tag();

@@ -5,7 +5,7 @@ use biglock::NodeId;
 use biglock::codec::TooLong;
 use serde::{Deserialize, Serialize};
 
-use super::header::kind::{LOOKUP_STATUS, STATUS_REPORT};
+use super::header::kind::LOOKUP_STATUS;
 use super::header::{Invalid, STATUS_DATAGRAM, decode, encode, split};
 use super::report::encode_status_request;
 use crate::authentication::Fingerprint;
@@ -48,15 +48,13 @@ pub(crate) fn encode_lookups<'a>(
     encode(buffer, cluster, from, LOOKUP_STATUS, status)
 }
 
-/// Decodes the reply. Returns `None` if the node does not know the request.
+/// Decodes the reply.
 ///
 /// # Errors
 /// If the datagram is not a well-formed reply with this format version and cluster number.
-pub fn decode_lookups(bytes: &[u8], cluster: u64) -> Result<Option<LookupStatus>, Invalid> {
+pub fn decode_lookups(bytes: &[u8], cluster: u64) -> Result<LookupStatus, Invalid> {
     match split(bytes, cluster)? {
-        (_, LOOKUP_STATUS, payload) => decode(payload).map(Some),
-        // Needed by 0.4.0, whose nodes answer with a report.
-        (_, STATUS_REPORT, _) => Ok(None),
+        (_, LOOKUP_STATUS, payload) => decode(payload),
         _ => Err(Invalid::Kind),
     }
 }
@@ -86,7 +84,7 @@ mod tests {
                 "0000000000000003613a31"
             )
         );
-        assert_eq!(decode_lookups(bytes, 7), Ok(Some(status)));
+        assert_eq!(decode_lookups(bytes, 7), Ok(status));
     }
 
     #[test]
@@ -101,12 +99,10 @@ mod tests {
     }
 
     #[test]
-    fn a_report_in_place_of_the_reply_is_no_error() {
+    fn the_request_differs_from_other_status_requests() {
         let buffer = &mut [0; STATUS_DATAGRAM];
         let request = encode_lookups_request(buffer, 7);
         assert!(asks_for_lookups(request));
         assert!(!crate::codec::asks_for_details(request) && !crate::codec::asks_for_port(request));
-        let report = encode(buffer, 7, NodeId(3), STATUS_REPORT, &"any payload").unwrap();
-        assert_eq!(decode_lookups(report, 7), Ok(None));
     }
 }

@@ -84,12 +84,12 @@ pub fn encode_status_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -
     buffer
 }
 
-/// The last byte of a status request that asks for a [`Report`]. Needed by 0.4.0: with any other
-/// value, its nodes report some reasons for having no leader as [`NoLeader::Stopped`].
+/// The last byte of a status request that asks for a [`Report`].
 const FOR_REPORT: u8 = 3;
 
 /// The position of a flag in the padding of a status request. It is 1 if the sender can decode
-/// [`NoLeader::LostEntries`] and [`NoLeader::Superseded`]. Needed by 0.4.0, whose clients cannot.
+/// [`NoLeader::LostEntries`] and [`NoLeader::Superseded`]. Needed by 0.5.0, whose nodes otherwise
+/// report both as [`NoLeader::Stopped`].
 const KNOWS_OLD_IMAGES: usize = STATUS_DATAGRAM - 2;
 
 /// Encodes a status request that asks for a [`Report`].
@@ -98,24 +98,6 @@ pub(crate) fn encode_report_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster:
     buffer[STATUS_DATAGRAM - 1] = FOR_REPORT;
     buffer[KNOWS_OLD_IMAGES] = 1;
     buffer
-}
-
-/// Turns a reason that the sender of `request` could not decode into a text that fits a report.
-pub(crate) fn readable_by(request: &[u8], mut status: Status) -> Status {
-    let why = match status.no_leader {
-        _ if request.get(KNOWS_OLD_IMAGES) == Some(&1) => return status,
-        Some(NoLeader::LostEntries { .. }) => {
-            "a voter has lost entries, so the election needs all voters. Start all voters, or see \
-             `biglock recover --help`"
-        }
-        Some(NoLeader::Superseded { .. }) => {
-            "a member now belongs to a cluster that was recovered or restored from this one. Stop \
-             the old nodes, and keep their data directories"
-        }
-        _ => return status,
-    };
-    status.no_leader = Some(NoLeader::Stopped { why: why.into() });
-    status
 }
 
 /// Whether the header's kind is that of a status request. Checks nothing else.
@@ -200,24 +182,6 @@ mod tests {
             "commit": 1,
         }))
         .unwrap()
-    }
-
-    #[test]
-    fn only_a_client_of_the_previous_release_gets_new_reasons_as_text() {
-        let votes = json!({ "needed": 3, "granted": [1, 2], "refused": {}, "silent": [3] });
-        for no_leader in [
-            json!({ "LostEntries": { "voters": [2], "votes": votes } }),
-            json!({ "Superseded": { "by": 2 } }),
-        ] {
-            let (status, request) = (status(no_leader), &mut [0; STATUS_DATAGRAM]);
-            let new = readable_by(encode_report_request(request, 1), status.clone());
-            assert_eq!(new, status);
-            request[KNOWS_OLD_IMAGES] = 0;
-            let old = readable_by(request, status).no_leader;
-            assert!(
-                matches!(old, Some(NoLeader::Stopped { why }) if why.len() <= Report::MAX_REASON)
-            );
-        }
     }
 
     #[test]

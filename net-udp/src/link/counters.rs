@@ -59,8 +59,7 @@ impl LiveCounters {
             kind: self.invalid(Invalid::Kind).get(),
             stranger: self.invalid(Invalid::Stranger).get(),
             misaddressed: self.invalid(Invalid::Misaddressed).get(),
-            unauthenticated: self.refused(Refused::Unauthenticated).get()
-                + self.refused(Refused::Outdated).get(),
+            unauthenticated: self.refused(Refused::Unauthenticated).get(),
             replayed: self.refused(Refused::Replayed).get(),
         }
     }

@@ -50,7 +50,6 @@ impl Server {
         } else {
             let threads = self.inbox.threads().into_iter();
             let threads = threads.map(|of| format!("{} {}", of.thread, of.activity));
-            let status = codec::readable_by(request, status);
             let report = Report::new(status, link.counts.snapshot(), threads);
             let encode = match link.keys {
                 Some(_) => codec::encode_authenticated_report,

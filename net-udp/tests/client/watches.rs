@@ -226,44 +226,17 @@ fn a_large_answer_is_sent_only_when_it_has_changed() {
     assert_eq!(scene.tap.traffic().reads, 2);
 }
 
-#[test]
-fn a_node_of_0_4_0_gets_a_plain_read_each_second_until_it_is_upgraded() {
-    let scene = Scene::new();
-    scene.tap.change(|it| it.is_node_old = true);
-    let waiter = Waiter::start(scene.watch("a"), FOREVER);
-    scene.tap.wait_until(|it| it.read_answers == 2);
-    scene.put("a", "1");
-    pass(&scene.client, SECOND);
-    let watch = waiter.expect("1");
-    assert_eq!(scene.tap.traffic().reads, 3);
-
-    scene.tap.change(|it| it.is_node_old = false);
-    let waiter = Waiter::start(watch, FOREVER);
-    for answers in 4..20 {
-        (scene.tap).wait_until(|it| it.read_answers >= answers || it.unchanged > 0);
-        if scene.tap.traffic().unchanged > 0 {
-            break;
-        }
-        pass(&scene.client, SECOND);
-    }
-    scene.put("a", "2");
-    waiter.expect("2");
-}
-
-/// The test sends one poll at a time, as an overloaded client does.
+/// The queries are so large that each poll travels alone, and the test sends one at a time.
 #[test]
 fn a_routine_poll_does_not_overtake_a_queued_one() {
-    let scene = Scene::new();
-    scene.tap.change(|it| it.is_node_old = true);
-    let [mut older, mut newer] = ["a", "b"].map(|key| scene.watch(key));
+    let (scene, keys) = (Scene::new(), ["a", "b"].map(|key| key.repeat(20_000)));
+    let [mut older, mut newer] = keys.each_ref().map(|key| scene.watch(key));
     let threads = scene.client.client().manual_threads();
     let context = &mut Context::from_waker(Waker::noop());
     let mut older = pin!(older.next_async(FOREVER));
     assert!(older.as_mut().poll(context).is_pending());
-    while scene.tap.traffic().reads < 3 {
-        threads.take_job().unwrap().run();
-    }
-    scene.put("b", "1");
+    threads.take_job().unwrap().run();
+    scene.put(&keys[1], "1");
     let mut newer = pin!(newer.next_async(FOREVER));
     assert!(newer.as_mut().poll(context).is_pending());
     pass(&scene.client, SECOND);

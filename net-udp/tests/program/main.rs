@@ -29,7 +29,6 @@ mod moves;
 mod new_keys;
 mod node;
 mod old_images;
-mod outdated;
 mod pages;
 mod permissions;
 mod process;

@@ -5,8 +5,7 @@
 //! the start. Between reports, the leader deducts its own new entries, because it can append much
 //! more in one heartbeat interval than a nearly full disk can take.
 //!
-//! A voter that reports nothing counts as having room. That includes nodes of release 0.4.0, which
-//! also ignore the reports of others. Safety does not depend on any of this.
+//! A voter that reports nothing counts as having room. Safety does not depend on any of this.
 
 use std::collections::BTreeMap;
 

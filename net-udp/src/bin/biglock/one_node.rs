@@ -102,12 +102,12 @@ pub struct Answers {
     pub at: SocketAddr,
     pub report: Report,
     pub details: Details,
-    /// `None` if the node runs release 0.4.0, or was not asked.
+    /// `None` if the node was not asked.
     pub lookups: Option<LookupStatus>,
 }
 
 impl Answers {
-    /// The fingerprints of the node's keys, unless its release does not report them.
+    /// The fingerprints of the node's keys, if it was asked for them.
     pub fn fingerprints(&self) -> Option<Vec<String>> {
         let keys = &self.lookups.as_ref()?.keys;
         Some(keys.iter().map(ToString::to_string).collect())
@@ -146,7 +146,7 @@ impl OneNode {
 
     pub fn query(&self, keys: Option<&Keys>, timeout: Duration) -> anyhow::Result<Answers> {
         let mut answers = self.query_without_lookups(keys, timeout)?;
-        answers.lookups = query_lookups(answers.at, self.cluster, timeout, keys)?;
+        answers.lookups = Some(query_lookups(answers.at, self.cluster, timeout, keys)?);
         Ok(answers)
     }
 

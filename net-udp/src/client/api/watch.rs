@@ -49,8 +49,7 @@ use crate::codec::{AnswerDigest, QueryId};
 /// In these cases, a change is noticed only by the next poll, within a second:
 ///
 /// - The node already has 65,536 watches, or 16 MiB of watched queries.
-/// - The query is larger than 16 KiB, or the node runs release 0.4.0. Each poll then transfers the
-///   whole answer.
+/// - The query is larger than 16 KiB. Each poll then transfers the whole answer.
 ///
 /// An answer above 16 MiB fails with [`ClientError::AnswerTooLarge`].
 pub struct Watch<T, E = ClientError> {

@@ -7,7 +7,6 @@ use biglock::{NodeId, SessionRequest, Time};
 use bytes::Bytes;
 use fastrand::Rng;
 
-use super::batch_test::{self, BatchTest};
 use super::outbox::{Outbox, Transmit, encode_request};
 use super::search::Target;
 use super::timers::Timers;
@@ -38,7 +37,7 @@ const BACKGROUND_XID: u64 = 0;
 
 /// The request number of a listener. It differs from `BACKGROUND_XID`, because a node would take
 /// the request for a duplicate while a member list refresh of the same lane is pending.
-const LISTEN_NUMBER: u32 = batch_test::MAX_FREE_NUMBER;
+const LISTEN_NUMBER: u32 = u32::MAX - 4;
 
 /// The highest request number of a call. It leaves a gap, because an overloaded node drops a
 /// request when the one with the next number arrives.
@@ -64,10 +63,9 @@ pub(crate) struct ClientState {
     /// Whether that request was a membership change or leadership transfer that may still run,
     /// whatever its final reply said.
     pub(crate) has_stray_attempt: bool,
-    /// Whether `Busy` ends the current request, if it comes from a node that takes batches.
+    /// Whether `Busy` ends the current request.
     pub(crate) ends_if_busy: bool,
     pub(crate) random: Rng,
-    pub(crate) batch_test: BatchTest,
     pub(crate) binding: Binding,
     pub(crate) servers: Servers,
     /// The node that the next call tries first: usually the one that answered the previous call.
@@ -176,7 +174,6 @@ impl ClientState {
             recipients: Vec::new(),
             has_stray_attempt: false,
             ends_if_busy: false,
-            batch_test: BatchTest::default(),
             random: for_calls,
             binding: Binding::new(),
             servers,

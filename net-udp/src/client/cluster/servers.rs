@@ -47,8 +47,6 @@ pub(crate) struct Servers {
     /// Each node's candidate IP addresses, and which one is in use. `rebuild_routes` derives the
     /// candidates from the configured and learned addresses.
     routes: BTreeMap<NodeId, Route>,
-    /// Whether each node takes batches, as far as that has been tested.
-    batch_support: BTreeMap<NodeId, bool>,
 }
 
 impl Servers {
@@ -68,7 +66,6 @@ impl Servers {
             hosts: Hosts::default(),
             is_remote,
             routes: BTreeMap::new(),
-            batch_support: BTreeMap::new(),
         };
         servers.rebuild_routes();
         servers
@@ -80,7 +77,6 @@ impl Servers {
         self.routes == other.routes
             && self.learned == other.learned
             && self.answered == other.answered
-            && self.batch_support == other.batch_support
     }
 
     /// Adds what another lane has learned about nodes of which this table knows nothing.
@@ -90,26 +86,12 @@ impl Servers {
                 self.learned.entry(id).or_insert(address);
             }
         }
-        for (&id, &takes_batches) in &other.batch_support {
-            self.set_takes_batches(id, self.takes_batches(id).unwrap_or(takes_batches));
-        }
         self.rebuild_routes();
     }
 
     /// Where the latest reply came from.
     pub(crate) fn source(&self) -> Option<SocketAddr> {
         self.source
-    }
-
-    /// Whether this node takes batches. `None` if that is unknown.
-    pub(crate) fn takes_batches(&self, id: NodeId) -> Option<bool> {
-        self.batch_support.get(&id).copied()
-    }
-
-    pub(crate) fn set_takes_batches(&mut self, id: NodeId, takes_batches: bool) {
-        if self.batch_support.len() < MAX_LEARNED || self.batch_support.contains_key(&id) {
-            self.batch_support.insert(id, takes_batches);
-        }
     }
 
     /// The nodes with a known IP address.
@@ -287,7 +269,6 @@ impl Servers {
     /// Stores the addresses of the members, and forgets what was learned about other nodes.
     pub(crate) fn set_members(&mut self, members: &BTreeMap<NodeId, MemberInfo>) {
         self.learned.retain(|id, _| members.contains_key(id));
-        self.batch_support.retain(|id, _| members.contains_key(id));
         self.answered.retain(|_, id| members.contains_key(id));
         for (id, member) in members {
             self.learn(*id, member.address);

@@ -46,12 +46,9 @@ impl Lane {
                 return;
             };
             self.learn(knowledge);
-            // A poll is a batch, so each node that has served one is known to take batches. The
-            // others may run release 0.4.0, which would count the request as malformed.
+            // Any node may serve the next poll.
             let servers = &self.state.servers;
-            let takes_polls = |id: &_| servers.takes_batches(*id) == Some(true);
-            let nodes = servers.nodes().filter(takes_polls);
-            let nodes = Vec::from_iter(nodes.filter_map(|id| servers.address(id)));
+            let nodes = Vec::from_iter(servers.nodes().filter_map(|id| servers.address(id)));
             if nodes != told || self.now() >= renewal {
                 self.ask_for_notices(listener, &nodes);
                 (told, renewal) = (nodes, self.now() + POLL_INTERVAL);

@@ -16,10 +16,6 @@ const MAX_IDLE: usize = super::MAX_LANES;
 /// After a socket could not be opened, calls wait this long for an existing lane instead.
 const OPEN_PAUSE: Duration = Duration::from_secs(1);
 
-/// While queued calls go to a node that is known to take no batches, the client tests this often
-/// whether that node has been upgraded.
-const BATCH_TEST_INTERVAL: Duration = Duration::from_secs(1);
-
 pub(crate) struct Lanes {
     /// The most recently used lane is last, so that a light load keeps using the same socket.
     #[allow(
@@ -28,7 +24,6 @@ pub(crate) struct Lanes {
     )]
     idle: Vec<Box<Lane>>,
     open_not_before: Time,
-    next_batch_test: Time,
     pub(crate) knowledge: Arc<Knowledge>,
     /// The retry timers of the lane that has finished last.
     timers: Timers,
@@ -48,7 +43,6 @@ impl Lanes {
             knowledge: first.knowledge.clone(),
             idle: vec![first],
             open_not_before: Time::ZERO,
-            next_batch_test: Time::ZERO,
             timers: Timers::new(),
         }
     }
@@ -86,17 +80,5 @@ impl Lanes {
 
     pub(crate) fn on_open_failure(&mut self, now: Time) {
         self.open_not_before = now + OPEN_PAUSE;
-    }
-
-    /// Whether the next request should also test if its node takes batches.
-    pub(super) fn take_batch_test(&mut self, now: Time) -> bool {
-        if self.knowledge.takes_batches() != Some(false) {
-            return true;
-        }
-        let is_due = now >= self.next_batch_test;
-        if is_due {
-            self.next_batch_test = now + BATCH_TEST_INTERVAL;
-        }
-        is_due
     }
 }

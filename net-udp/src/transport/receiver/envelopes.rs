@@ -90,10 +90,7 @@ impl Receiver {
                     admission: Admission::default(),
                 }),
                 Err(why) => {
-                    mismatch = mismatch.or(match why {
-                        Refused::Outdated => Some(Mismatch::Outdated),
-                        _ => Mismatch::of(datagram, true),
-                    });
+                    mismatch = mismatch.or(Mismatch::of(datagram, true));
                     self.count_refusal(why, from);
                 }
             }

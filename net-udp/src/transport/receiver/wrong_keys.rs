@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use biglock::{NodeId, Time};
 
-use crate::authentication::{OUTDATED, is_sealed};
+use crate::authentication::is_sealed;
 use crate::codec::VERSION;
 
 /// How many sender addresses are remembered as already warned about. Cluster members may fill the
@@ -22,8 +22,6 @@ pub(super) enum Mismatch {
     OtherKey,
     NoKeyThere,
     NoKeyHere,
-    /// The sender has our key, but does not encrypt.
-    Outdated,
 }
 
 impl Mismatch {
@@ -43,13 +41,6 @@ impl Mismatch {
             Mismatch::OtherKey => "uses a key that this node does not have",
             Mismatch::NoKeyThere => "has no key, but this node has one",
             Mismatch::NoKeyHere => "has a key, but this node has none",
-            Mismatch::Outdated => {
-                return tracing::warn!(
-                    node = node.0,
-                    %from,
-                    "datagrams from {from} are dropped, because that node or client {OUTDATED}"
-                );
-            }
         };
         tracing::warn!(
             node = node.0,

@@ -334,48 +334,6 @@ fn concurrent_calls_have_no_order_and_a_batch_is_not_atomic() {
 }
 
 #[test]
-fn after_a_rollback_to_0_4_0_calls_are_resent_singly_and_an_upgrade_restores_batches() {
-    for kind in [COMMAND, READ, COMMAND.sized(900, 0), READ.sized(900, 0)] {
-        let mut world = World::warm();
-        let restart = |world: &World, is_old| {
-            (1..=3).for_each(|host| world.site().node(host).restart(is_old));
-            world.site().store().requests.clear();
-        };
-        // The first batch runs, and the restart loses its reply.
-        let calls = world.start_all([kind; 6]);
-        while world.requests().is_empty() {
-            world.run_for(Duration::from_micros(500));
-        }
-        assert_eq!(world.requests(), [&calls[..]]);
-        restart(&world, true);
-        world.expect_answers(&calls);
-        assert!(calls.iter().all(|call| world.latency(*call) < ms(2000)));
-        let requests = world.requests();
-        assert!(calls.iter().all(|call| requests.contains(&vec![*call])));
-
-        restart(&world, false);
-        world.run_for(ms(1000));
-        for _ in 0..2 {
-            let calls = world.start_all([kind; 6]);
-            world.expect_answers(&calls);
-        }
-        assert!(world.requests().iter().any(|calls| calls.len() == 6));
-        world.finish();
-    }
-}
-
-#[test]
-fn a_new_client_sends_no_calls_in_batches_to_nodes_of_0_4_0() {
-    let mut world = World::cold(1);
-    (1..=3).for_each(|host| world.site().node(host).is_old = true);
-    let calls = world.start_all([COMMAND, READ].repeat(50));
-    world.expect_answers(&calls);
-    assert!(world.requests().iter().all(|calls| calls.len() == 1));
-    assert!(calls.iter().all(|call| world.latency(*call) < ms(100)));
-    world.finish();
-}
-
-#[test]
 fn a_backup_or_a_membership_change_holds_up_no_call() {
     let mut world = World::warm();
     // Each node takes a second for the administrative request that arrives now.

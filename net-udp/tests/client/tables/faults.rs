@@ -1,5 +1,5 @@
 //! Many callers share a client while the network loses, duplicates and reorders datagrams, leaders
-//! fail, and nodes are rolled back and upgraded. [`World::audit`] judges every call.
+//! fail, and nodes restart. [`World::audit`] judges every call.
 
 use biglock_doubles::sweep;
 use biglock_udp::ClientError;
@@ -31,7 +31,7 @@ fn any_fault(world: &mut World, random: &mut Rng, ends_sessions: bool) {
     match random.u8(..12) {
         _ if !has_leader => {
             for node in site.nodes.values_mut().filter(|it| it.state != State::Runs) {
-                node.restart(random.u8(..4) == 0);
+                node.restart();
             }
             site.elect(host);
         }
@@ -39,7 +39,7 @@ fn any_fault(world: &mut World, random: &mut Rng, ends_sessions: bool) {
             let state = [State::Runs, State::Killed, State::Silent][random.usize(..3)];
             site.depose(random.usize(..8), state);
         }
-        3..5 => site.node(host).restart(random.bool()),
+        3..5 => site.node(host).restart(),
         5 => site.store().refuses = Some(recent),
         6 if ends_sessions => site.store().expires_before = Some(recent),
         7..9 => site.detains.extend(recent..recent + 4),
@@ -72,7 +72,7 @@ fn run(seed: u64, calls: usize) -> Result<World, String> {
     // Once the faults end, the client must work again.
     let mut site = world.site();
     site.depose(usize::MAX, State::Runs);
-    (1..=3).for_each(|host| site.node(host).restart(false));
+    (1..=3).for_each(|host| site.node(host).restart());
     site.elect(1);
     site.release();
     (site.loss_percent, site.store().expires_before) = (0, None);

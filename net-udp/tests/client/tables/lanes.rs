@@ -88,7 +88,7 @@ fn of_two_lanes_that_reach_different_clusters_at_once_only_the_first_gets_an_ans
 fn a_lane_with_old_knowledge_does_not_erase_the_members() {
     let mut world = World::new(Node::cluster(&[1, 2, 3], 5, 1), listing(&[1], TIMEOUT), 1);
     world.site().detains.insert(0);
-    let unanswered = world.start(READ.within(ms(500)));
+    let unanswered = start_apart(&mut world, READ.within(ms(500)), 1)[0];
     for _ in 0..3 {
         let learning = start_apart(&mut world, READ, 1);
         world.expect_answers(&learning);

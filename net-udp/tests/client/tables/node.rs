@@ -63,8 +63,6 @@ pub struct Node {
     pub is_busy: bool,
     /// As the leader, it refuses single commands for lack of disk space.
     pub lacks_room: bool,
-    /// It runs release 0.4.0, which drops a batch without a reply.
-    pub is_old: bool,
     /// The error with which it ends every backup.
     pub backup_error: Option<String>,
     /// The time that a request takes, and that of a request for the members.
@@ -161,8 +159,8 @@ impl Node {
     }
 
     /// Starts a new process, which has forgotten all requests and transfers.
-    pub fn restart(&mut self, is_old: bool) {
-        (self.state, self.is_old) = (State::Runs, is_old);
+    pub fn restart(&mut self) {
+        self.state = State::Runs;
         (self.pending, self.held_reads, self.refused) = Default::default();
         self.senders.iter_mut().for_each(BTreeMap::clear);
         self.uploads = None;
@@ -226,10 +224,7 @@ impl Node {
         if let Some(store) = &mut store {
             store.record(socket, &request.ask);
         }
-        let is_batch = matches!(request.ask, AnyAsk::Commands { .. } | AnyAsk::Reads(_));
-        if !(is_batch && self.is_old) {
-            self.handle(now, socket, request, has_leader, store);
-        }
+        self.handle(now, socket, request, has_leader, store);
     }
 
     fn handle(

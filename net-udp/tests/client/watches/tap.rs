@@ -23,22 +23,18 @@ pub struct Traffic {
     /// The polls that have left, and those that the node has called unchanged.
     pub polls: usize,
     pub unchanged: usize,
-    /// The plain reads that have left, and those that got an answer in one datagram.
+    /// The plain reads that have left.
     pub reads: usize,
-    pub read_answers: usize,
     /// The notices that name a query, including the dropped ones.
     pub notices: usize,
     pub drops_notices: bool,
     pub duplicates_notices: bool,
     /// Replies to polls wait until this is false again.
     pub holds_replies: bool,
-    /// Requests that 0.4.0 does not know are dropped.
-    pub is_node_old: bool,
     /// A change gives every socket a new port, as if a NAT had lost its mappings.
     pub mapping: u32,
     /// The client and the number of each latest request of these kinds.
     latest_poll: (u64, u32),
-    latest_read: (u64, u32),
     latest_listen: (u64, u32),
     /// All requests for the members, which a slow node could still be working on.
     member_requests: Vec<(u64, u32)>,
@@ -106,8 +102,6 @@ impl Tap {
             let unchanged = outcomes.iter().filter(|it| **it == CallOutcome::Unchanged);
             traffic.unchanged += unchanged.count();
             drop(self.changed.wait_while(traffic, |it| it.holds_replies));
-        } else if id == traffic.latest_read {
-            traffic.read_answers += 1;
         } else if id == traffic.latest_listen
             && let Ok(Notice::Changed(queries)) = biglock::codec::decode(value)
             && !queries.is_empty()
@@ -119,18 +113,13 @@ impl Tap {
         1
     }
 
-    /// Records a datagram to send. Returns whether the node understands it.
+    /// Records a datagram to send. Returns false if the node would ignore it.
     fn on_sent(&self, datagram: &[u8]) -> bool {
         let (Some(request), traffic) = (request(datagram), &mut *self.traffic()) else {
             return true;
         };
         let id = (request.client, request.xid as u32);
         match request.ask {
-            AnyAsk::Watches { .. } | AnyAsk::Reads(_) | AnyAsk::Listen { .. }
-                if traffic.is_node_old =>
-            {
-                return false;
-            }
             AnyAsk::Watches { polls, .. } => {
                 (traffic.polls, traffic.latest_poll) = (traffic.polls + polls.len(), id);
             }
@@ -138,7 +127,7 @@ impl Tap {
             // A node ignores a request while one with the same ID is pending.
             AnyAsk::Listen { .. } if traffic.member_requests.contains(&id) => return false,
             AnyAsk::Listen { .. } => traffic.latest_listen = id,
-            AnyAsk::Read(_) => (traffic.reads, traffic.latest_read) = (traffic.reads + 1, id),
+            AnyAsk::Read(_) => traffic.reads += 1,
             _ => {}
         }
         self.changed.notify_all();

@@ -200,7 +200,7 @@ fn a_read_leaves_a_node_that_answers_but_does_not_serve_it() {
 }
 
 #[test]
-fn nodes_of_earlier_releases_are_asked_again() {
+fn a_node_that_sends_no_second_reply_is_asked_again() {
     for leader in [Leader::Silent, Leader::Killed, Leader::HandsOver] {
         for millis in [40, 150, 700] {
             let mut case = Case::new(leader, millis);

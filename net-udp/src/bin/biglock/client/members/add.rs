@@ -79,27 +79,17 @@ fn make_voter(cluster: &Cluster, client: &Client, node: &Peer, force: bool) -> a
     }
     if force {
         if known.is_none() {
-            match status_at(cluster, addr, &members, cluster.short_timeout()) {
-                Ok((at, _)) => check_release(cluster, at)?,
-                Err(why) if is_outdated(&why) => return Err(why),
-                // The members may reach a node that does not answer this machine.
-                Err(_) => {}
-            }
             client.change_members(learner)?;
         }
         return change(client, Change::Promote(id), true).map_err(after_first_step);
     }
-    let (at, status) = await_status(cluster, addr, &members).map_err(|why| {
-        if is_outdated(&why) {
-            return why;
-        }
+    let (_, status) = await_status(cluster, addr, &members).map_err(|why| {
         let mut advice = format!("start it with the flags `--join --id {}`", id.0);
         if addr.ip().is_none() {
             advice += "; if the members resolve its name differently, run this on their machine";
         }
         errors::with_remedy(why, "the node does not respond", &advice)
     })?;
-    check_release(cluster, at)?;
     ensure!(
         status.id == id,
         "{} listens on this address{}: correct the node ID or the address",
@@ -122,22 +112,6 @@ fn make_voter(cluster: &Cluster, client: &Client, node: &Peer, force: bool) -> a
         client.change_members(learner)?;
     }
     promote(cluster, client, node, &members).map_err(after_first_step)
-}
-
-/// Whether the node runs a release that cannot join, so that neither waiting nor a retry can help.
-fn is_outdated(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(QueryError::Outdated { .. }))
-}
-
-/// Refuses a node of an unsupported release. With keys, its status query has failed already.
-/// Without keys, it stands out by reporting no versions although it has no snapshot to restore.
-fn check_release(cluster: &Cluster, addr: SocketAddr) -> Result<(), QueryError> {
-    match cluster.details(addr) {
-        Some(details) if details.versions.is_none() && details.snapshot_bytes == 0 => {
-            Err(QueryError::Outdated { addr })
-        }
-        _ => Ok(()),
-    }
 }
 
 fn after_first_step(error: anyhow::Error) -> anyhow::Error {
