@@ -21,6 +21,8 @@ pub(crate) struct Parts {
     pub(super) config: ClientConfig,
     pub(super) system: ClientSystem,
     pub(super) monitor: Arc<Monitor<ClientLockState>>,
+    /// The process that has created the client.
+    process_id: u32,
 }
 
 impl std::ops::Deref for Shared {
@@ -38,10 +40,18 @@ impl Shared {
         let state = ClientLockState::new(&config, lane);
         let monitor = Arc::new(Monitor::with_clock(state, system.clock.clone()));
         Ok(Shared(Arc::new(Parts {
+            process_id: (system.process_id)(),
             config,
             system,
             monitor,
         })))
+    }
+
+    /// Fails in the child of a fork. The child has a copy of the parent's session and sockets, but
+    /// none of its threads, one of which may hold the lock. So call this before taking the lock.
+    pub(super) fn check_process(&self) -> Result<(), ClientError> {
+        let is_creator = (self.system.process_id)() == self.process_id;
+        is_creator.then_some(()).ok_or(ClientError::Forked)
     }
 
     /// Runs `body` under the client's lock, and then performs its [`Effects`].

@@ -85,6 +85,7 @@ impl Client {
 
     pub(super) fn admin(&self) -> Result<Admin<'_>, ClientError> {
         let shared = self.shared();
+        shared.check_process()?;
         let loan = shared.enter(&mut Outside::caller(), "borrow a lane", |state| {
             (state.phase == Phase::Open).then(|| state.lanes.lend())
         });
@@ -132,6 +133,7 @@ impl Admin<'_> {
         target: Target,
         deadline: Time,
     ) -> Result<Outcome, ClientError> {
+        self.client.shared().check_process()?;
         let (context, timeout) = (
             (self.client.shared(), &mut Outside::caller()),
             self.timeout(),
@@ -163,7 +165,9 @@ impl Admin<'_> {
 
     /// Sends a request once, without waiting for an answer.
     pub(super) fn send_once(&mut self, ask: AnyAsk) {
-        self.lane().send_once(ask);
+        if self.client.shared().check_process().is_ok() {
+            self.lane().send_once(ask);
+        }
     }
 
     /// Sleeps for up to `wait` between two requests.
@@ -229,7 +233,9 @@ impl Admin<'_> {
 
 impl Drop for Admin<'_> {
     fn drop(&mut self) {
-        if let Some(lane) = self.lane.take() {
+        if let Some(lane) = self.lane.take()
+            && self.client.shared().check_process().is_ok()
+        {
             let (shared, outside) = (self.client.shared(), &mut Outside::caller());
             shared.enter(outside, "return a lane", |state| state.return_lane(lane));
         }

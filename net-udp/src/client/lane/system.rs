@@ -24,6 +24,8 @@ pub struct ClientSystem {
     pub lookups: Box<dyn HostLookups>,
     /// The client's clock. A fake clock must advance while a socket or the resolver blocks.
     pub clock: Clock,
+    /// Returns the ID of the current process, which changes with a fork.
+    pub process_id: fn() -> u32,
 }
 
 /// The socket of one lane, and the random numbers that go with it.
@@ -47,6 +49,7 @@ impl ClientSystem {
             open_socket: Box::new(move || LaneSocket::open(&config)),
             lookups: Box::new(Resolver::new(NodeAddress::resolve)),
             clock: Clock::monotonic(),
+            process_id: std::process::id,
         }
     }
 
@@ -69,6 +72,7 @@ impl ClientSystem {
                 })
             }),
             clock,
+            process_id: || 1,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use biglock_udp::{ClientError, LastResponse};
 
 use super::ms;
-use super::network::{REMOTE, address, listing};
+use super::network::{PROCESS_ID, REMOTE, address, listing};
 use super::node::{NO_ADDRESS, Node, State};
 use super::world::{COMMAND, Plan, READ, TIMEOUT, World};
 
@@ -229,4 +229,27 @@ fn if_no_socket_can_be_opened_calls_share_the_existing_one() {
     world.expect_answers(&calls);
     assert_eq!(world.site().sockets.len(), 3);
     world.finish();
+}
+
+#[test]
+fn after_a_fork_every_call_fails_and_the_session_stays_open() {
+    let mut world = World::warm();
+    let (client, sent) = (world.client(), world.site().carried);
+    PROCESS_ID.set(2);
+    let future = world.start(COMMAND);
+    assert!(matches!(world.error(future), Some(ClientError::Forked)));
+    for error in [
+        client.call("command").unwrap_err(),
+        client.read("query").unwrap_err(),
+        client.watch("query").next(TIMEOUT).unwrap_err(),
+        client.members().unwrap_err(),
+        client.close().unwrap_err(),
+    ] {
+        assert!(error.to_string().contains("after the fork") && !error.may_have_run());
+    }
+    drop((client, world.client.take()));
+    PROCESS_ID.set(1);
+    world.run_for(TIMEOUT);
+    assert_eq!(world.site().carried, sent);
+    assert_eq!(world.site().store().sessions.len(), 1);
 }

@@ -3,6 +3,7 @@
 //! A call on the test's own thread runs the network while it waits. Concurrent calls need a
 //! [`World`](super::world::World), which runs the network for them.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -339,6 +340,7 @@ impl Network {
             open_socket: Box::new(move || opener.open_socket(seed)),
             lookups: Box::new(network.clone()),
             clock,
+            process_id: || PROCESS_ID.get(),
         };
         (network, Client::over(config, system).unwrap())
     }
@@ -452,4 +454,9 @@ impl HostLookups for Network {
         let found = found.ok_or_else(|| io::Error::other("the name server is down"));
         Some((site.lookups.pop_front()?, found))
     }
+}
+
+thread_local! {
+    /// The process that a client sees itself in. A test changes it to imitate a fork.
+    pub static PROCESS_ID: Cell<u32> = const { Cell::new(1) };
 }

@@ -67,6 +67,7 @@ impl Tap {
             open_socket: Box::new(open_socket),
             lookups: Box::new(NoLookups),
             clock: Clock::manual(),
+            process_id: || 1,
         };
         (tap, Client::over(config, system).unwrap().into())
     }

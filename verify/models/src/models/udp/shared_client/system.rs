@@ -101,6 +101,7 @@ impl FakeSystem {
                 begun: AssertUnwindSafe(sync::Condvar::new()),
             }),
             clock: self.clock.clone(),
+            process_id: || 1,
         }
     }
 
