@@ -206,6 +206,16 @@ fn a_late_duplicate_of_a_refused_command_does_not_run() {
     assert_eq!(value(&mut cluster, "1"), None);
 }
 
+#[test]
+fn a_refusal_does_not_extend_to_earlier_commands_of_its_session() {
+    let mut cluster = Cluster::new().started();
+    let session = cluster.open_session();
+    cluster.limit(ALL, TOO_LITTLE);
+    assert!(cluster.call(&call(session, 2, put(2))).is_err());
+    cluster.limit(ALL, Some(1000 * MIB));
+    cluster.call(&call(session, 1, put(1))).unwrap();
+}
+
 /// A number of tickets, which all expire a minute after the latest one was added.
 #[derive(Default, Serialize, Deserialize)]
 struct Tickets(u64, Option<Time>);

@@ -9,11 +9,11 @@
 //! | too little | adds data, and an earlier attempt may be among the unapplied entries | `Busy` |
 //! | too little | adds data | `NoRoom` |
 //!
-//! A client takes `NoRoom` to mean that its command has not run. A duplicate of the request may
-//! arrive just after the room has returned, so the leader keeps refusing that command for a while
-//! after each refusal.
+//! A duplicate of the request may arrive just after the room has returned, so the leader keeps
+//! refusing that command for a while after each refusal. A duplicate can be delayed for even longer,
+//! so a client may take `NoRoom` to mean "did not run" only if all its attempts were answered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
 
 use bytes::Bytes;
@@ -21,7 +21,10 @@ use bytes::Bytes;
 use super::NodeState;
 use crate::Time;
 use crate::node::{Decided, ProposeError, Responder};
-use crate::raft::{Entry, MAX_SESSIONS, Payload, Room, RoomRefused, SessionRequest};
+use crate::raft::{Entry, Payload, Room, RoomRefused, SessionRequest};
+
+/// How many refused commands the leader remembers.
+const MAX_REFUSED: usize = 65_536;
 
 /// See [`StateMachine::growth_check`](crate::StateMachine::growth_check).
 pub(crate) type GrowthCheck = fn(&[u8]) -> bool;
@@ -35,8 +38,9 @@ pub(super) struct Growth {
     check: Option<GrowthCheck>,
     /// No command of this term after this index adds data. `None` while commands are not checked.
     last_index: Option<u64>,
-    /// For each session, the highest sequence number that was refused.
-    refused: BTreeMap<u64, u64>,
+    /// The session and sequence number of each refused command, and the same list, oldest first.
+    refused: BTreeSet<(u64, u64)>,
+    refusal_order: VecDeque<(u64, u64)>,
     /// Until when `refused` counts, and the error to repeat.
     last_refusal: Option<(Time, ProposeError)>,
     /// The size of the entry whose refusal was logged, until there is room for such an entry again.
@@ -54,19 +58,23 @@ impl Growth {
     }
 
     /// The error that this command of a session has recently been refused with.
-    fn earlier_refusal(&self, now: Time, (session, sequence): (u64, u64)) -> Option<&ProposeError> {
-        let is_refused = (self.refused.get(&session)).is_some_and(|last| sequence <= *last);
-        self.recent_refusal(now).filter(|_| is_refused)
+    fn earlier_refusal(&self, now: Time, number: (u64, u64)) -> Option<&ProposeError> {
+        self.recent_refusal(now)
+            .filter(|_| self.refused.contains(&number))
     }
 
-    fn remember(&mut self, now: Time, (session, sequence): (u64, u64)) {
+    fn remember(&mut self, now: Time, number: (u64, u64)) {
         if self.recent_refusal(now).is_none() {
-            self.refused.clear();
-        } else if self.refused.len() >= MAX_SESSIONS && !self.refused.contains_key(&session) {
-            self.refused.pop_first();
+            (self.refused, self.refusal_order) = Default::default();
         }
-        let highest = self.refused.entry(session).or_default();
-        *highest = sequence.max(*highest);
+        if self.refused.insert(number) {
+            self.refusal_order.push_back(number);
+        }
+        if self.refused.len() > MAX_REFUSED
+            && let Some(oldest) = self.refusal_order.pop_front()
+        {
+            self.refused.remove(&oldest);
+        }
     }
 }
 

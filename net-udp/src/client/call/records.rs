@@ -53,6 +53,9 @@ struct Record {
     /// When the node last refused the request without naming a leader. Unlike `refusal`, this
     /// includes replies that the retry policy ignored.
     leaderless_at: Option<Time>,
+    /// The attempts to this address that no reply has accounted for.
+    unanswered: u32,
+    has_replied: bool,
 }
 
 /// How far a node has got with the request.
@@ -114,6 +117,7 @@ impl Records {
     pub(crate) fn on_sent(&mut self, now: Time, to: SocketAddr) {
         let record = self.by_address.entry(to).or_default();
         (record.may_have_request, record.sent_at) = (true, Some(now));
+        record.unanswered += 1;
         // Restart the measurement of the gap between acks. Otherwise `on_part` would mistake our
         // own pause before this retry for a slow link. If the node is already sending its reply,
         // keep measuring, because reply fragments do not wait for our retries.
@@ -122,6 +126,27 @@ impl Records {
         {
             activity.at = now;
         }
+    }
+
+    /// Records a reply to the request itself, whether it is final or not.
+    pub(crate) fn on_reply(&mut self, from: SocketAddr, outcome: &Outcome) {
+        let Some(record) = self.by_address.get_mut(&from) else {
+            return;
+        };
+        let settles_attempt = match outcome {
+            // The attempt's entry may still be committed.
+            Outcome::Undecided => false,
+            // After a refusal, this may be the notice of a new leader, which answers no attempt.
+            Outcome::NotLeader { .. } => !record.has_replied,
+            _ => true,
+        };
+        record.unanswered = record.unanswered.saturating_sub(settles_attempt.into());
+        record.has_replied = true;
+    }
+
+    /// Whether an attempt may still be in the network, or in a log.
+    pub(crate) fn has_unanswered_attempt(&self) -> bool {
+        self.by_address.values().any(|record| record.unanswered > 0)
     }
 
     /// When the request was last sent to this address.

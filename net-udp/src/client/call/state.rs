@@ -60,8 +60,7 @@ pub(crate) struct ClientState {
     /// The recipient of each attempt at that request, except for those answered with `NotLeader`,
     /// and the sender of the final reply. `NO_NODE` stands for an unknown node.
     pub(crate) recipients: Vec<NodeId>,
-    /// Whether that request was a membership change or leadership transfer that may still run,
-    /// whatever its final reply said.
+    /// Whether a copy of that request may still run, whatever its final reply said.
     pub(crate) has_stray_attempt: bool,
     /// Whether `Busy` ends the current request.
     pub(crate) ends_if_busy: bool,

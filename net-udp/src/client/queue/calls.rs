@@ -65,6 +65,8 @@ pub(crate) struct UserCall {
     /// Whether this is a command that has been sent, in any request.
     pub(crate) may_have_run: bool,
     pub(crate) recipients: Recipients,
+    /// Whether a copy of this command may be under way that no node is known to have refused.
+    pub(crate) has_stray_attempt: bool,
     /// Whether this is a small command that was sent singly, and answered with `Busy`.
     pub(crate) was_busy: bool,
     /// Set if the kind is `Watch`.
@@ -92,6 +94,7 @@ impl UserCall {
             number: None,
             may_have_run: false,
             recipients: Recipients::None,
+            has_stray_attempt: false,
             was_busy: false,
             watching: None,
             result: Some(result),

@@ -375,7 +375,7 @@ fn after_close_or_the_drop_of_the_last_clone_calls_finish_and_the_session_is_clo
 
 /// Node 1 refuses a command for lack of disk space, but its reply is late.
 #[test]
-fn a_late_refusal_is_in_doubt_only_if_another_node_may_have_the_command() {
+fn a_late_refusal_is_in_doubt() {
     for has_new_leader in [false, true] {
         let mut world = World::warm();
         let replies_at = world.now() + ms(3000);
@@ -388,7 +388,7 @@ fn a_late_refusal_is_in_doubt_only_if_another_node_may_have_the_command() {
             world.site().elect(2);
         }
         let error = world.error(call).unwrap();
-        assert_eq!(error.may_have_run(), has_new_leader, "{error}");
+        assert!(error.may_have_run(), "{error}");
         assert!(error.to_string().contains("delete data"), "{error}");
         assert!(world.requests().len() > 1);
         assert_eq!(world.appends(&[call]), [usize::from(has_new_leader)]);
