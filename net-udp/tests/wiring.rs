@@ -434,3 +434,23 @@ fn a_founder_is_refused_as_a_learner_until_it_joins_without_a_warning() {
     });
     warnings.expect(&[], || drop((leader, joiner)));
 }
+
+#[test]
+fn a_command_that_is_dropped_unpolled_is_logged_once_for_each_call_site() {
+    let warnings = Warnings::begin();
+    let silent = common::socket();
+    let config = client_config(1, [(NodeId(1), silent.local_addr().unwrap())]);
+    let client = biglock_udp::KvClient::connect(config).unwrap();
+    for _ in 0..3 {
+        drop(client.put_async("a", "1"));
+        drop(client.delete_async("a"));
+        drop(client.get_async("a"));
+        drop(biglock_doubles::started(client.delete_async("a")));
+    }
+    let lines = Vec::from_iter(warnings.0.try_iter());
+    let names_site = |line: &String| line.contains(file!()) && line.contains("`detach`");
+    assert!(
+        lines.len() == 2 && lines.iter().all(names_site),
+        "{lines:?}"
+    );
+}

@@ -21,6 +21,7 @@ mod snapshot;
 mod futures;
 mod operation;
 mod unchecked;
+pub(super) mod unpolled;
 
 use std::ops::DerefMut;
 use std::sync::Arc;

@@ -97,7 +97,8 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        // A call runs even if its future is never polled. If it fails, the lease expires instead.
-        drop(self.client.call_async(&Request::Release(self.owner)));
+        // If this fails, the lease expires instead.
+        let release = Request::Release(self.owner);
+        self.client.call_async(&release).detach();
     }
 }

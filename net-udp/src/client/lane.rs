@@ -54,6 +54,11 @@ pub(super) trait Callers {
     /// The earliest of their deadlines.
     fn deadline(&self) -> Time;
 
+    /// Whether all of them have dropped their futures.
+    fn have_given_up(&self) -> bool {
+        false
+    }
+
     /// Handles the passing of that deadline. If some callers have time left, gives the others
     /// `error`, and returns true so that the request continues.
     fn continue_after(&mut self, _: &Shared, _: &mut Outside, _error: &ClientError) -> bool {
@@ -143,7 +148,7 @@ impl Lane {
         let request = state.next_request(ask);
         let writes = request.writes();
         let mut call = Call::new(io.now(), state, request, target, until);
-        let mut end = io.run(shared, outside, &mut call);
+        let mut end = io.run(shared, outside, &mut call, callers);
         while let End::TimedOut = end {
             io.names.hurry();
             // A command that fails unsent must stay unsent, so its request cannot continue.
@@ -153,7 +158,7 @@ impl Lane {
                 break;
             }
             call.extend(callers.deadline());
-            end = io.run(shared, outside, &mut call);
+            end = io.run(shared, outside, &mut call, callers);
         }
         let result = call.finish(io.now(), end);
         io.socket.flush(&mut state.outbox);
@@ -225,6 +230,11 @@ impl Lane {
     /// Whether the previous request may still run, whatever its final reply said.
     pub(super) fn has_stray_attempt(&self) -> bool {
         self.state.has_stray_attempt
+    }
+
+    /// Whether every datagram of the previous request has left at least once.
+    fn has_sent_all(&self) -> bool {
+        self.state.attempts > 0 && !self.state.upload.is_partial()
     }
 
     pub(super) fn timers(&self) -> Timers {

@@ -8,6 +8,7 @@ use biglock::kv::KvStore;
 use biglock::raft::Room;
 use biglock::{Clock, Config, DiskStorage, MemoryStorage, Node, NodeId, Outside, Storage};
 use biglock_doubles::disk::FakeDisk;
+use biglock_doubles::started;
 use biglock_doubles::udp::FakeServer;
 use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::Refused;
@@ -46,7 +47,12 @@ fn assert_refused(result: Result<(), ClientError>) {
 fn a_refusal_gives_the_remedy_and_fails_no_other_call_of_its_batch() {
     let (_node, client) = node_on(full_disk());
     assert_refused(client.put("a", "1"));
-    let calls = (0..200).map(|_| (client.put_async("a", "1"), client.delete_async("b")));
+    let calls = (0..200).map(|_| {
+        (
+            started(client.put_async("a", "1")),
+            started(client.delete_async("b")),
+        )
+    });
     for (put, delete) in Vec::from_iter(calls) {
         assert_refused(block_on(put));
         block_on(delete).unwrap();
@@ -98,14 +104,14 @@ fn a_delete_does_not_wait_behind_writes_that_wait_for_room() {
         set_room(&node, Room { left, ceiling });
         let (mut puts, mut deletes) = (Vec::new(), Vec::new());
         for _ in 0..100 {
-            puts.push(client.put_async("a", "1"));
+            puts.push(started(client.put_async("a", "1")));
             if is_batched {
-                deletes.push(client.delete_async("b"));
+                deletes.push(started(client.delete_async("b")));
             } else {
                 assert_eq!(client.get("a").unwrap(), None);
             }
         }
-        deletes.push(client.delete_async("b"));
+        deletes.push(started(client.delete_async("b")));
         deletes.into_iter().for_each(|it| block_on(it).unwrap());
         assert_eq!(client.get("a").unwrap(), None);
 

@@ -5,6 +5,7 @@ use std::io::Read;
 use std::time::Duration;
 
 use biglock::{Change, Config, NodeId};
+use biglock_doubles::started;
 use biglock_udp::codec::MAX_DATAGRAM;
 use biglock_udp::{
     ClientConfig, KvClient, UdpConfig, UdpTransport, find_node, query_details, query_status,
@@ -49,7 +50,7 @@ fn run(raised: &[Raise]) {
 
     let kv = KvClient::connect(client).unwrap();
     kv.put("key", vec![7; 50_000]).unwrap();
-    let puts = Vec::from_iter((0..100).map(|_| kv.put_async("key", vec![7; 1000])));
+    let puts = Vec::from_iter((0..100).map(|_| started(kv.put_async("key", vec![7; 1000]))));
     puts.into_iter().for_each(|put| block_on(put).unwrap());
     let patient = kv.with_timeout(FOREVER);
     block_on(patient.put_async("key", vec![7; 50_000])).unwrap();

@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use biglock::NodeId;
+use biglock_doubles::started;
 use biglock_udp::{Client, ClientError, ClientFuture, KvClient, Swapped, TypedClient};
 
 use crate::bytes;
@@ -17,9 +18,9 @@ use crate::cluster::Cluster;
 use crate::common::{TIMEOUT, client_config};
 use crate::executor::block_on;
 
-fn await_all<T>(futures: impl IntoIterator<Item = ClientFuture<T>>) -> Vec<T> {
-    let started = Vec::from_iter(futures);
-    (started.into_iter().map(|it| block_on(it).unwrap())).collect()
+fn await_all<T: Unpin>(futures: impl IntoIterator<Item = ClientFuture<T>>) -> Vec<T> {
+    let all = Vec::from_iter(futures.into_iter().map(started));
+    (all.into_iter().map(|it| block_on(it).unwrap())).collect()
 }
 
 /// A client whose only server never answers.
@@ -128,7 +129,7 @@ fn a_reply_wakes_its_own_task_once_and_outside_the_lock() {
 
     impl Wake for Task {
         fn wake(self: Arc<Self>) {
-            drop(self.1.get_async("any"));
+            drop(started(self.1.get_async("any")));
             self.2.send(self.0).unwrap();
             assert!(
                 !self.0.is_multiple_of(100),
@@ -161,11 +162,24 @@ fn a_reply_wakes_its_own_task_once_and_outside_the_lock() {
 }
 
 #[test]
+fn a_future_that_is_never_polled_does_nothing() {
+    let cluster = Cluster::start(1);
+    let client = cluster.client();
+    client.put("a", "1").unwrap();
+    drop((client.delete_async("a"), client.close_async()));
+    assert_eq!(client.get("a").unwrap(), Some(bytes("1")));
+    let late = client.delete_async("a");
+    client.close().unwrap();
+    assert!(matches!(block_on(late), Err(ClientError::Closed)));
+    assert!(cluster.nodes[&1].store.get("a").is_some());
+}
+
+#[test]
 fn close_waits_for_calls_that_nobody_awaits_and_refuses_later_ones() {
     let cluster = Cluster::start(1);
     let client = cluster.client();
     let clone = client.clone();
-    (0..500).for_each(|_| drop(client.append_async("visits", "x")));
+    (0..500).for_each(|_| client.append_async("visits", "x").detach());
     client.close().unwrap();
     assert_eq!(cluster.nodes[&1].store.get("visits").unwrap().len(), 500);
     let errors = [
@@ -184,15 +198,19 @@ fn close_waits_for_calls_that_nobody_awaits_and_refuses_later_ones() {
 fn close_gives_up_unawaited_calls_if_the_cluster_does_not_answer() {
     let (client, _silent) = unanswered_client();
     let client = client.with_timeout(Duration::from_millis(200));
-    (0..10_000).for_each(|_| drop(client.put_async("a", "1")));
+    (0..10_000).for_each(|_| client.put_async("a", "1").detach());
     let error = block_on(client.close_async()).unwrap_err();
+    assert!(matches!(
+        error,
+        ClientError::DetachedFailed { count: 10_000, .. }
+    ));
     assert!(error.to_string().contains("no node responded"), "{error}");
 }
 
 #[test]
 fn a_clone_has_its_own_timeout() {
     let (client, _silent) = unanswered_client();
-    let patient = client.put_async("a", "1");
+    let patient = started(client.put_async("a", "1"));
     let hasty = client.with_timeout(Duration::from_millis(20));
     let errors = [
         hasty.put("a", "2").unwrap_err(),
@@ -211,11 +229,11 @@ fn queued_calls_take_bounded_memory_and_further_ones_are_refused() {
     let (client, _silent) = unanswered_client();
     // No thread takes the calls, so all of the client's allocations are counted here.
     let _threads = client.client().manual_threads();
-    let mut last = None;
+    let mut calls = Vec::with_capacity(40_000);
     let heap = allocation_counter::measure(|| {
-        (0..40_000).for_each(|_| last = Some(client.client().call_async(vec![0; 10_000])));
+        (0..40_000).for_each(|_| calls.push(started(client.client().call_async(vec![0; 10_000]))));
     });
     assert!(heap.bytes_max < 256 << 20, "{}", heap.bytes_max);
-    let error = block_on(last.unwrap()).unwrap_err();
+    let error = block_on(calls.pop().unwrap()).unwrap_err();
     assert!(matches!(error, ClientError::QueueFull) && !error.may_have_run());
 }

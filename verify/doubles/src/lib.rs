@@ -32,3 +32,18 @@ pub use altered::altered;
 pub use first_start::open_or_create;
 pub use storage::{HookedStorage, SharedStorage};
 pub use transport::HookedTransport;
+
+/// Polls `future` once, which starts its operation. The returned future has the same result.
+pub fn started<F: Future + Unpin>(mut future: F) -> impl Future<Output = F::Output> + Unpin
+where
+    F::Output: Unpin,
+{
+    use std::task::{Context, Poll, Waker};
+    let mut first = std::pin::Pin::new(&mut future).poll(&mut Context::from_waker(Waker::noop()));
+    std::future::poll_fn(
+        move |context| match std::mem::replace(&mut first, Poll::Pending) {
+            Poll::Pending => std::pin::Pin::new(&mut future).poll(context),
+            ready => ready,
+        },
+    )
+}

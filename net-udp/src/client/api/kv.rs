@@ -64,9 +64,10 @@ impl KvClient {
         Mode::block(|mode| self.value(mode, key.into()))
     }
 
-    /// Starts [`get`](KvClient::get), and returns its result as a future.
+    /// The async version of [`get`](KvClient::get).
     pub fn get_async(&self, key: impl Into<String>) -> ClientFuture<Option<Bytes>> {
-        Mode::future(|mode| self.value(mode, key.into()))
+        let key = key.into();
+        (self.client).future(|client, mode| KvClient { client }.value(mode, key))
     }
 
     /// Creates a [`Watch`] of a key. Its answer is the value, or `None` while the key does not
@@ -90,14 +91,17 @@ impl KvClient {
         Mode::block(|mode| self.page(mode, prefix, after, limit))
     }
 
-    /// Starts [`keys`](KvClient::keys), and returns its result as a future.
+    /// The async version of [`keys`](KvClient::keys).
     pub fn keys_async(
         &self,
         prefix: &str,
         after: Option<&str>,
         limit: usize,
     ) -> ClientFuture<KeyPage> {
-        Mode::future(|mode| self.page(mode, prefix, after, limit))
+        let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
+        self.client.future(move |client, mode| {
+            KvClient { client }.page(mode, &prefix, after.as_deref(), limit)
+        })
     }
 
     /// Sets the value of a key.
@@ -108,9 +112,10 @@ impl KvClient {
         Mode::block(|mode| self.run(mode, Command::put(key, value)))
     }
 
-    /// Starts [`put`](KvClient::put), and returns its result as a future.
+    /// The async version of [`put`](KvClient::put).
+    #[track_caller]
     pub fn put_async(&self, key: impl Into<String>, value: impl Into<Bytes>) -> ClientFuture<()> {
-        Mode::future(|mode| self.run(mode, Command::put(key, value)))
+        self.run_async(Command::put(key, value))
     }
 
     /// Appends to the value of a key. This happens exactly once.
@@ -125,13 +130,14 @@ impl KvClient {
         Mode::block(|mode| self.run(mode, Command::append(key, value)))
     }
 
-    /// Starts [`append`](KvClient::append), and returns its result as a future.
+    /// The async version of [`append`](KvClient::append).
+    #[track_caller]
     pub fn append_async(
         &self,
         key: impl Into<String>,
         value: impl Into<Bytes>,
     ) -> ClientFuture<()> {
-        Mode::future(|mode| self.run(mode, Command::append(key, value)))
+        self.run_async(Command::append(key, value))
     }
 
     /// Deletes a key, if it exists.
@@ -142,9 +148,10 @@ impl KvClient {
         Mode::block(|mode| self.run(mode, Command::delete(key)))
     }
 
-    /// Starts [`delete`](KvClient::delete), and returns its result as a future.
+    /// The async version of [`delete`](KvClient::delete).
+    #[track_caller]
     pub fn delete_async(&self, key: impl Into<String>) -> ClientFuture<()> {
-        Mode::future(|mode| self.run(mode, Command::delete(key)))
+        self.run_async(Command::delete(key))
     }
 
     /// Sets the value of a key if the current value is `expected`. `None` means that the key does
@@ -161,14 +168,17 @@ impl KvClient {
         Mode::block(|mode| self.swap(mode, key.into(), expected, new.into()))
     }
 
-    /// Starts [`compare_and_swap`](KvClient::compare_and_swap), and returns its result as a future.
+    /// The async version of [`compare_and_swap`](KvClient::compare_and_swap).
+    #[track_caller]
     pub fn compare_and_swap_async(
         &self,
         key: impl Into<String>,
         expected: Option<Bytes>,
         new: impl Into<Bytes>,
     ) -> ClientFuture<Swapped> {
-        Mode::future(|mode| self.swap(mode, key.into(), expected, new.into()))
+        let (key, new) = (key.into(), new.into());
+        (self.client)
+            .command_future(|client, mode| KvClient { client }.swap(mode, key, expected, new))
     }
 
     /// Returns a clone with another timeout; see [`Client::with_timeout`].
@@ -185,7 +195,7 @@ impl KvClient {
         self.client.close()
     }
 
-    /// Starts to [`close`](KvClient::close) the client, and returns the result as a future.
+    /// The async version of [`close`](KvClient::close).
     pub fn close_async(&self) -> ClientFuture<()> {
         self.client.close_async()
     }
@@ -301,6 +311,11 @@ impl KvClient {
             let answer = decode_marked(&from_running_store(read.await?)?);
             Ok(answer.ok_or(ClientError::Unsupported(feature))??)
         }
+    }
+
+    #[track_caller]
+    fn run_async(&self, command: Command) -> ClientFuture<()> {
+        (self.client).command_future(|client, mode| KvClient { client }.run(mode, command))
     }
 
     fn run(&self, mode: Mode, command: Command) -> impl Started<()> + use<> {

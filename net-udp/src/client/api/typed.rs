@@ -102,18 +102,15 @@ impl<S: State> TypedClient<S> {
         })
     }
 
-    /// Starts a [`call`](TypedClient::call), and returns its result as a future.
+    /// The async version of [`call`](TypedClient::call).
+    #[track_caller]
     pub fn call_async(&self, command: &S::Command) -> ClientFuture<Reply<S>, TypedClientError>
     where
         S: 'static,
     {
-        Mode::future(|mode| {
-            self.run(
-                mode,
-                Kind::Command,
-                typed::encode(command),
-                decode_reply::<S>,
-            )
+        let command = typed::encode(command);
+        self.client.command_future(|client, mode| {
+            Self::from(client).run(mode, Kind::Command, command, decode_reply::<S>)
         })
     }
 
@@ -126,13 +123,16 @@ impl<S: State> TypedClient<S> {
         Mode::block(|mode| self.run(mode, Kind::Command, request, typed::decode_upgrade))
     }
 
-    /// Starts an [`upgrade`](TypedClient::upgrade), and returns its result as a future.
+    /// The async version of [`upgrade`](TypedClient::upgrade).
+    #[track_caller]
     pub fn upgrade_async(&self) -> ClientFuture<(), TypedClientError>
     where
         S: 'static,
     {
         let request = Ok(typed::encode_upgrade(S::VERSION));
-        Mode::future(|mode| self.run(mode, Kind::Command, request, typed::decode_upgrade))
+        self.client.command_future(|client, mode| {
+            Self::from(client).run(mode, Kind::Command, request, typed::decode_upgrade)
+        })
     }
 
     /// Returns a clone with another timeout; see [`Client::with_timeout`].
@@ -149,7 +149,7 @@ impl<S: State> TypedClient<S> {
         self.client.close()
     }
 
-    /// Starts to [`close`](TypedClient::close) the client, and returns the result as a future.
+    /// The async version of [`close`](TypedClient::close).
     pub fn close_async(&self) -> ClientFuture<()> {
         self.client.close_async()
     }
@@ -159,8 +159,7 @@ impl<S: State> TypedClient<S> {
         &self.client
     }
 
-    /// Starts a call. The caller has encoded it, and also decodes the result, so that no user code
-    /// runs on the client's threads.
+    /// Starts an encoded call. Whoever polls the future decodes the result.
     fn run<T>(
         &self,
         mode: Mode,
@@ -190,13 +189,15 @@ impl<S: Queryable> TypedClient<S> {
         Mode::block(|mode| self.run(mode, Kind::Read, query, typed::decode_answer::<S>))
     }
 
-    /// Starts a [`query`](TypedClient::query), and returns its result as a future.
+    /// The async version of [`query`](TypedClient::query).
     pub fn query_async(&self, query: S::Query) -> ClientFuture<S::Answer, TypedClientError>
     where
         S: 'static,
     {
         let query = typed::encode_query::<S>(&query);
-        Mode::future(|mode| self.run(mode, Kind::Read, query, typed::decode_answer::<S>))
+        self.client.future(|client, mode| {
+            Self::from(client).run(mode, Kind::Read, query, typed::decode_answer::<S>)
+        })
     }
 
     /// Creates a [`Watch`], which waits until the answer to a [`query`](TypedClient::query)

@@ -9,7 +9,7 @@ use fastrand::Rng;
 use super::outbox::{Outbox, Transmit};
 use crate::client::config::ClientConfig;
 use crate::codec::{Part, SAFE_DATAGRAM};
-use crate::fragment::{FragmentSender, SenderFactory};
+use crate::fragment::{FragmentSender, Packet, SenderFactory};
 
 pub(crate) struct Upload {
     senders: SenderFactory,
@@ -20,6 +20,8 @@ pub(crate) struct Upload {
     begun: Time,
     /// The earliest time at which the request may be uploaded again as a retry.
     next_attempt: Time,
+    /// Whether the last fragment of the current request has left. `None` if it has no fragments.
+    has_sent_last: Option<bool>,
 }
 
 impl Upload {
@@ -34,11 +36,13 @@ impl Upload {
             path: None,
             begun: Time::ZERO,
             next_attempt: Time::ZERO,
+            has_sent_last: None,
         }
     }
 
     /// Starts uploading the request to `to`, unless an upload to that address is still in progress.
     pub(crate) fn begin(&mut self, now: Time, to: SocketAddr, content: Bytes) {
+        self.has_sent_last.get_or_insert(false);
         self.path.take_if(|(address, _)| *address != to);
         let (_, sender) = self.path.get_or_insert_with(|| (to, self.senders.to(to)));
         if !sender.is_busy() {
@@ -50,6 +54,7 @@ impl Upload {
     /// Aborts any unfinished upload of the previous request, such as a retry that was under way
     /// when the reply arrived. Finishing it would make the leader replicate the command again.
     pub(crate) fn cancel(&mut self) {
+        self.has_sent_last = None;
         self.permit_retry();
         if let Some((_, sender)) = &mut self.path {
             sender.cancel();
@@ -69,10 +74,18 @@ impl Upload {
             return Some(self.next_attempt);
         }
         let packets = Vec::from_iter(std::iter::from_fn(|| sender.poll(now)));
+        if packets.iter().any(is_last_fragment) {
+            self.has_sent_last = Some(true);
+        }
         if !packets.is_empty() {
             outbox.push(*to, Transmit::Parts(packets));
         }
         sender.due()
+    }
+
+    /// Whether the current request is fragmented, and no node can have all of it.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.has_sent_last == Some(false)
     }
 
     pub(crate) fn goes_to(&self, address: SocketAddr) -> bool {
@@ -89,6 +102,13 @@ impl Upload {
             self.next_attempt = now + 2 * now.since(self.begun);
         }
     }
+}
+
+fn is_last_fragment(packet: &Packet) -> bool {
+    let Packet::Fragment { fragment, .. } = packet else {
+        return false;
+    };
+    (u64::from(fragment.index) + 1) * u64::from(fragment.size) >= u64::from(fragment.total)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use biglock::{Outside, Time};
 
+use super::Callers;
 use super::host_names::HostNames;
 use super::socket::AnySocket;
 use super::unread::Unread;
@@ -43,8 +44,12 @@ impl Io {
         shared: &Shared,
         outside: &mut Outside,
         call: &mut Call<'_>,
+        callers: &dyn Callers,
     ) -> End {
         loop {
+            if callers.have_given_up() {
+                return End::GivenUp;
+            }
             if call.is_choosing() {
                 (self.names).look_up(shared, outside, call.servers(), Duration::ZERO);
             }

@@ -45,21 +45,19 @@ impl Lane {
     }
 }
 
-/// Closes the last session of a client. If nobody waits for that, or the cluster has stopped
-/// answering, sends a single datagram.
+/// Closes the last session of a client. If nobody waits for that, sends a single datagram.
 pub(crate) fn close_last(
     shared: &Shared,
     outside: &mut Outside,
     closing: Closing,
 ) -> Result<(), ClientError> {
-    let drained = closing.given_up.map_or(Ok(()), Err);
     let Some(session) = closing.session else {
-        return drained;
+        return Ok(());
     };
     let mut lane = Lane::of(shared, closing.loan).map_err(ClientError::Socket)?;
-    let Some(timeout) = closing.timeout.filter(|_| drained.is_ok()) else {
+    let Some(timeout) = closing.timeout else {
         lane.send_once(AnyAsk::Session(SessionRequest::Close { session }));
-        return drained;
+        return Ok(());
     };
     let deadline = lane.now() + timeout;
     let caller = &mut OneCaller { timeout, deadline };

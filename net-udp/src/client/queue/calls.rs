@@ -49,7 +49,7 @@ impl Recipients {
 /// A command or query that has no result yet. It is in the queue or in one batch, or it rests.
 pub(crate) struct UserCall {
     /// Counts the client's calls, in the order in which they began.
-    pub(super) id: u64,
+    pub(crate) id: u64,
     pub(crate) kind: Kind,
     pub(crate) payload: Bytes,
     /// Whether the payload or the result is too large for a batch, or the command lacks disk space.
@@ -58,9 +58,9 @@ pub(crate) struct UserCall {
     pub(super) begun: Time,
     /// `Time::NEVER` while the call is queued and detached.
     pub(crate) deadline: Time,
-    /// Whether the future was dropped without being polled. Nobody would see an error, so the time
-    /// in the queue does not count against the timeout.
-    pub(super) is_detached: bool,
+    /// Whether the call was detached at its start. Nobody could retry it, so the time in the queue
+    /// does not count against its timeout.
+    pub(crate) is_detached: bool,
     pub(crate) number: Option<Number>,
     /// Whether this is a command that has been sent, in any request.
     pub(crate) may_have_run: bool,
@@ -123,6 +123,11 @@ impl UserCall {
     }
 
     /// Whether the caller still waits for the result.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.is_open() && !self.is_abandoned()
+    }
+
+    /// Whether the call has no result yet.
     pub(crate) fn is_open(&self) -> bool {
         self.result.is_some()
     }
@@ -204,25 +209,25 @@ impl Calls {
         Some(self.release(call))
     }
 
-    /// Removes the call with this ID, unless it is a command that already has a number.
-    pub(super) fn remove_unnumbered(&mut self, id: u64) -> Option<UserCall> {
-        let call = self.by_place.remove(&(true, id))?;
+    pub(super) fn remove(&mut self, id: u64) -> Option<UserCall> {
+        let mut places = [(true, id), (false, id)].into_iter();
+        let call = places.find_map(|place| self.by_place.remove(&place))?;
         Some(self.release(call))
     }
 
     /// Makes `now` the deadline of the detached calls whose timeout is at most `longest`. Returns
-    /// the timeout of one of them.
-    pub(super) fn expire_detached(&mut self, now: Time, longest: Duration) -> Option<Duration> {
+    /// whether there are any.
+    pub(super) fn expire_detached(&mut self, now: Time, longest: Duration) -> bool {
         let is_waiting =
             |_: &Place, call: &mut UserCall| call.is_detached && call.timeout <= longest;
         let detached = Vec::from_iter(self.by_place.extract_if(.., is_waiting));
-        let timeout = detached.first().map(|(_, call)| call.timeout);
+        let has_any = !detached.is_empty();
         for (_, call) in detached {
             let mut call = self.release(call);
             call.deadline = now;
             self.insert(call);
         }
-        timeout
+        has_any
     }
 
     fn release(&mut self, call: UserCall) -> UserCall {

@@ -214,11 +214,10 @@ impl Cell {
             }
             match event {
                 Event::Start(plan) if self.is_detached(world.calls.len()) => {
-                    let call = world.start_unpolled(plan);
-                    world.futures.remove(&call);
+                    world.detach(plan);
                 }
                 Event::Start(plan) => drop(world.start(plan)),
-                Event::GiveUp(call) => drop(world.futures.remove(&call)),
+                Event::GiveUp(call) => world.give_up(call),
                 Event::Become(state) => world.site().node(1).state = state,
             }
         }

@@ -156,10 +156,9 @@ fn if_the_session_expires_within_a_batch_only_sent_calls_are_in_doubt() {
 fn while_a_client_closes_a_short_timeout_of_one_call_costs_no_other_call() {
     let mut world = World::cold(1);
     set_all(&world, State::Hidden);
-    let hasty = world.start(READ.within(ms(50)));
-    let unawaited = Vec::from_iter((0..10).map(|_| world.start_unpolled(COMMAND)));
-    world.futures.retain(|call, _| *call == hasty);
-    let closed = world.client().close_async();
+    world.start(READ.within(ms(50)));
+    let unawaited = Vec::from_iter((0..10).map(|_| world.detach(COMMAND)));
+    let closed = world.close();
     world.run_for(ms(500));
     set_all(&world, State::Runs);
     world.run_for(TIMEOUT);
@@ -171,13 +170,16 @@ fn while_a_client_closes_a_short_timeout_of_one_call_costs_no_other_call() {
 fn close_fails_if_a_new_client_cannot_send_its_only_call() {
     let mut world = World::cold(1);
     set_all(&world, State::Hidden);
-    world.start_unpolled(COMMAND);
-    world.futures.clear();
-    let closed = world.client().close_async();
+    world.detach(COMMAND);
+    let closed = world.close();
     world.run_for(2 * TIMEOUT);
     assert!(matches!(
         block_on(closed),
-        Err(ClientError::TimedOut { .. })
+        Err(ClientError::DetachedFailed {
+            count: 1,
+            may_have_run: false,
+            ..
+        })
     ));
 }
 
@@ -256,20 +258,18 @@ fn a_sent_call_that_expires_in_the_queue_may_have_run() {
 }
 
 #[test]
-fn a_dropped_future_cancels_its_call_only_if_it_was_polled_and_is_queued() {
+fn a_dropped_future_cancels_its_call_and_a_detached_one_runs() {
     let mut world = World::warm();
     let sent = block_all_lanes(&mut world, TIMEOUT)[0];
     let polled = world.start(COMMAND);
     // Its wait in the queue is longer than its timeout.
-    let unpolled = world.start_unpolled(COMMAND.within(ms(100)));
-    for call in [sent, polled, unpolled] {
-        world.futures.remove(&call);
-    }
-    let closed = world.client().close_async();
+    let detached = world.detach(COMMAND.within(ms(100)));
+    world.give_up(polled);
+    let closed = world.close();
     world.run_for(ms(500));
     set_all(&world, State::Runs);
     world.audit().unwrap();
-    let ran = [sent, polled, unpolled].map(|call| world.site().store().ran.contains(&call));
+    let ran = [sent, polled, detached].map(|call| world.site().store().ran.contains(&call));
     assert_eq!(ran, [true, false, true]);
     block_on(closed).unwrap();
 }
@@ -356,7 +356,7 @@ fn after_close_or_the_drop_of_the_last_clone_calls_finish_and_the_session_is_clo
     for calls_close in [false, true] {
         let mut world = World::warm();
         let calls = block_all_lanes(&mut world, TIMEOUT);
-        let closed = calls_close.then(|| world.client().close_async());
+        let closed = calls_close.then(|| world.close());
         if calls_close {
             let late = world.start(READ);
             assert!(matches!(world.error(late), Some(ClientError::Closed)));

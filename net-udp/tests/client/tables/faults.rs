@@ -61,9 +61,11 @@ fn run(seed: u64, calls: usize) -> Result<World, String> {
         while world.calls.len() < calls && world.next_end(next_fault).is_some() {
             world.start(any_call(random));
             if random.u8(..30) == 0 {
-                let dropped = [World::start, World::start_unpolled][random.usize(..2)];
-                let call = dropped(&mut world, any_call(random));
-                world.futures.remove(&call);
+                world.detach(any_call(random));
+            }
+            if random.u8(..15) == 0 {
+                world.give_up(world.calls.len() - random.usize(1..CALLERS));
+                world.start(any_call(random));
             }
         }
         any_fault(&mut world, random, ends_sessions);

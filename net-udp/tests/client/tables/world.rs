@@ -176,11 +176,30 @@ impl World {
         call
     }
 
+    /// Starts a call that nobody awaits.
+    pub fn detach(&mut self, plan: Plan) -> usize {
+        let call = self.start_unpolled(plan);
+        self.futures.remove(&call).unwrap().detach();
+        call
+    }
+
+    /// Drops the future of a call. The audit then checks its order like that of a failed call.
+    pub fn give_up(&mut self, call: usize) {
+        if self.futures.remove(&call).is_some() {
+            self.calls[call].ended_before = self.calls.len();
+        }
+    }
+
+    /// Starts to close the client.
+    pub fn close(&self) -> impl Future<Output = Result<(), ClientError>> + Unpin + use<> {
+        biglock_doubles::started(self.client().close_async())
+    }
+
     pub fn start_all(&mut self, plans: impl IntoIterator<Item = Plan>) -> Vec<usize> {
         plans.into_iter().map(|plan| self.start(plan)).collect()
     }
 
-    pub fn start_unpolled(&mut self, plan: Plan) -> usize {
+    fn start_unpolled(&mut self, plan: Plan) -> usize {
         let (call, client) = (self.calls.len(), self.client().with_timeout(plan.timeout));
         self.calls.push(Record {
             plan,

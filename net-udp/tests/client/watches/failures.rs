@@ -5,6 +5,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use biglock::{Change, NodeId};
+use biglock_doubles::started;
 use biglock_udp::{ClientError, Keys, KvClient};
 
 use super::partition::Partitioned;
@@ -98,7 +99,10 @@ fn one_thread_awaits_thousands_of_watches() {
     let first = start_waits(&mut watches).into_iter().map(block_on);
     assert!(first.map(Result::unwrap).all(|answer| answer == Some(None)));
     let waits = start_waits(&mut watches);
-    let puts = Vec::from_iter(keys.iter().map(|key| client.put_async(key, key.clone())));
+    let puts = Vec::from_iter(
+        keys.iter()
+            .map(|key| started(client.put_async(key, key.clone()))),
+    );
     puts.into_iter().for_each(|put| block_on(put).unwrap());
     for (key, wait) in keys.iter().zip(waits) {
         assert_eq!(block_on(wait).unwrap(), Some(Some(key.clone().into())));

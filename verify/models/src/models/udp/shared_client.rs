@@ -98,7 +98,7 @@ pub(crate) const MODELS: &[Model] = &[
     },
     Model {
         name: "shared-client-dropped-future",
-        property: "dropping a future cancels its call only if it was polled and is still queued",
+        property: "a future can be dropped at any moment before its reply, or after it",
         threads: 1,
         goals: &[CHECKED, CANCELLED, ALREADY_SENT],
         body: |world| dropped_future(world, false),
@@ -112,6 +112,20 @@ pub(crate) const MODELS: &[Model] = &[
         ..SHARED
     },
     Model {
+        name: "shared-client-dropped-late",
+        property: "a command whose future was dropped never runs after its caller's next command",
+        goals: &[CHECKED, DROPPED_IN_FLIGHT],
+        body: |world| dropped_late(bounded(world)),
+        ..SHARED
+    },
+    Model {
+        name: "shared-client-detach",
+        property: "close succeeds only if each command that was detached before it has run",
+        goals: &[CHECKED, REFUSED, OTHER_CALL_RUNS],
+        body: |world| detach(bounded(world)),
+        ..SHARED
+    },
+    Model {
         name: "shared-client-close",
         property: "close lets a blocking call finish or refuses it, and refuses later calls",
         goals: &[CHECKED, REFUSED, OTHER_CALL_RUNS],
@@ -120,7 +134,7 @@ pub(crate) const MODELS: &[Model] = &[
     },
     Model {
         name: "shared-client-close-futures",
-        property: "close waits for a future that is kept, or that was dropped without a poll",
+        property: "close waits for a future that is kept or detached, and settles a dropped one",
         threads: 1,
         goals: &[CHECKED, CANCELLED, IN_DOUBT],
         body: close_futures,
@@ -198,7 +212,8 @@ const OPENS_SESSION: &str = "a call opens the session";
 const FENCED: &str = "a command times out while an earlier one is pending";
 const GIVES_UP: &str = "a batch continues after one of its calls has timed out";
 const CANCELLED: &str = "a dropped future's call is cancelled";
-const ALREADY_SENT: &str = "a polled future is dropped after its call was sent";
+const ALREADY_SENT: &str = "a future is dropped after its call was sent";
+const DROPPED_IN_FLIGHT: &str = "a future is dropped while the network holds its command";
 const OTHER_CALL_RUNS: &str = "a call that races with close runs";
 const DOES_WITHOUT: &str = "all calls run although a thread cannot be started";
 
@@ -312,39 +327,70 @@ fn batch_deadline(world: &World) {
     });
 }
 
-/// Drops the future of a command, after one poll or without any. Returns false if the poll has
-/// found the result.
-fn abandon(program: &Program, mut future: Started, polls: bool) -> bool {
-    let Some(Poll::Ready(result)) = polls.then(|| poll(&mut future)) else {
-        return true;
-    };
-    program.end(future.0, result);
-    false
-}
-
-fn check_abandoned(program: &Program, number: u8, was_polled: bool) {
-    if !program.has_run(number) {
-        assert!(was_polled, "a future that was never polled does not run");
-        program.world.reached(CANCELLED);
-    }
-}
-
 fn dropped_future(world: &World, has_rival: bool) {
-    let polls = world.choose([false, true]);
     let (program, client) = Program::new(world, Past::AsyncCall, 2);
     if has_rival {
         program.caller(&client, "caller", blocking(1));
     }
     program.caller(&client, "task", move |program, client| {
-        let was_dropped = abandon(program, program.start(&client, 2), polls);
-        if polls && was_dropped && program.has_run(2) {
-            program.world.reached(ALREADY_SENT);
-        }
+        program.give_up(program.start(&client, 2));
     });
     program.finally(client, Scope::Exit, move |program| {
-        check_abandoned(program, 2, polls);
+        let goal = if program.has_run(2) {
+            ALREADY_SENT
+        } else {
+            CANCELLED
+        };
+        program.world.reached(goal);
         assert_session_closed(program);
     });
+}
+
+/// The future of command 2 is dropped, and its request reaches the node only after command 3.
+/// Command 1 may share its batch, or be pending on another lane.
+fn dropped_late(world: &World) {
+    let past = world.choose([Past::AsyncCall, Past::Nothing]);
+    let (program, client) = Program::new(world, past, 2);
+    program.system.network().fault = Some((2, Fault::HeldUntil(3)));
+    program.caller(&client, "caller", blocking(1));
+    program.caller(&client, "task", |program, client| {
+        program.give_up(program.start(&client, 2));
+        if program.system.network().sent.contains(&2) && !program.has_run(2) {
+            program.world.reached(DROPPED_IN_FLIGHT);
+        }
+        program.call(&client, 3);
+    });
+    program.finally(client, Scope::Exit, assert_session_closed);
+}
+
+/// The first `close` races with `detach`. The second one follows it, and so must know the outcome.
+fn detach(world: &World) {
+    let (program, client) = Program::new(world, Past::BlockingCall, 2);
+    let close = |program: &Program, client: &Client| match client.close() {
+        Ok(()) => true,
+        Err(ClientError::DetachedFailed {
+            count: 1,
+            may_have_run: false,
+            ..
+        }) => {
+            assert!(!program.has_run(1), "close denies a command that has run");
+            false
+        }
+        Err(error) => panic!("close fails without a cause: {error}"),
+    };
+    program.caller(&client, "closer", move |program, client| {
+        close(program, &client);
+    });
+    program.caller(&client, "task", move |program, client| {
+        program.detach(&client, 1);
+        if close(program, &client) {
+            assert!(program.has_run(1), "close hides a lost command");
+            program.world.reached(OTHER_CALL_RUNS);
+        } else {
+            program.world.reached(REFUSED);
+        }
+    });
+    program.finally(client, Scope::Exit, assert_session_closed);
 }
 
 /// Closes the client, and checks that its session has ended.
@@ -392,18 +438,25 @@ fn close(world: &World) {
 }
 
 fn close_futures(world: &World) {
-    let fate = world.choose(["kept", "times out", "dropped", "polled and dropped"]);
+    let fate = world.choose(["kept", "times out", "detached", "dropped"]);
     let (program, client) = Program::new(world, Past::BlockingCall, 3);
     if fate == "times out" {
         program.make_impatient(1);
         program.system.network().fault = Some((1, Fault::ReplyLost));
     }
     program.caller(&client, "task", move |program, client| {
-        let (future, polls) = (program.start(&client, 1), fate == "polled and dropped");
-        if fate.ends_with("dropped") {
-            abandon(program, future, polls);
+        if fate == "detached" {
+            program.detach(&client, 1);
             close_client(program, &client, false);
-            check_abandoned(program, 1, polls);
+            return assert!(program.has_run(1), "a detached command does not run");
+        }
+        let future = program.start(&client, 1);
+        if fate == "dropped" {
+            program.give_up(future);
+            close_client(program, &client, false);
+            if !program.has_run(1) {
+                program.world.reached(CANCELLED);
+            }
         } else {
             close_client(program, &client, false);
             assert_ended(program, future);
@@ -445,14 +498,15 @@ fn last_clone(world: &World, has_rival: bool) {
         program.caller(&client, "caller", blocking(1));
     }
     program.caller(&client, "task", move |program, client| {
+        if !awaits {
+            return program.detach(&client, 2);
+        }
         let future = program.start(&client, 2);
         drop(client);
-        if awaits {
-            program.finish(future);
-        }
+        program.finish(future);
     });
     program.finally(client, Scope::Exit, |program| {
-        check_abandoned(program, 2, false);
+        assert!(program.has_run(2), "a detached command does not run");
         assert_session_closed(program);
     });
 }
@@ -520,8 +574,6 @@ fn no_thread(world: &World) {
     });
 }
 
-/// The other caller never polls its future, because that could panic too, and a real panic fails a
-/// model.
 fn panic(world: &World) {
     let (program, client) = Program::new(world, Past::AsyncCall, 2);
     program.system.network().fault = Some((1, Fault::Panic));
@@ -530,9 +582,14 @@ fn panic(world: &World) {
         let result = catch_unwind(AssertUnwindSafe(|| program.call(&client, 1)));
         assert!(result.is_err(), "the panic does not reach the caller");
         assert_refuses(program, &client);
+        let closed = client.close();
+        assert!(
+            matches!(closed, Err(ClientError::Panicked)),
+            "close hides a panic"
+        );
     });
     program.caller(&client, "task", |_, client| {
-        drop(client.read_async(vec![2]));
+        client.read_async(vec![2]).detach();
     });
     program.finally(client, Scope::Calls, |_| ());
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use biglock::Time;
 use biglock::lock::sync::set_spawn_limit;
-use biglock_udp::{Client, ClientConfig, ClientError, ClientFuture, LastResponse};
+use biglock_udp::{Client, ClientConfig, ClientError, LastResponse};
 use bytes::Bytes;
 
 use super::node;
@@ -56,6 +56,7 @@ pub(super) enum Scope {
 enum End {
     Done,
     InDoubt,
+    GivenUp,
     /// The error says that the command did not run.
     Denied,
 }
@@ -80,7 +81,9 @@ pub(super) struct Program {
 }
 
 /// A command that was started as a future.
-pub(super) struct Started(pub(super) u8, pub(super) ClientFuture<Bytes>);
+pub(super) struct Started(pub(super) u8, pub(super) Pending);
+
+type Pending = Box<dyn Future<Output = Result<Bytes, ClientError>> + Send + Unpin>;
 
 impl Program {
     /// Creates a client that can start at most `threads` threads. Loom has room for four, including
@@ -154,7 +157,18 @@ impl Program {
     }
 
     pub(super) fn start(&self, client: &Client, number: u8) -> Started {
-        Started(number, self.begin(client, number).call_async(vec![number]))
+        let future = self.begin(client, number).call_async(vec![number]);
+        Started(number, Box::new(biglock_doubles::started(future)))
+    }
+
+    pub(super) fn detach(&self, client: &Client, number: u8) {
+        self.begin(client, number).call_async(vec![number]).detach();
+    }
+
+    /// Drops a future. Its command must not run after one that begins later.
+    pub(super) fn give_up(&self, Started(number, future): Started) {
+        drop(future);
+        locked(&self.ledger).ends.insert(number, End::GivenUp);
     }
 
     /// Waits for a future. The thread that wakes the future also polls it, which takes far fewer
@@ -288,7 +302,7 @@ impl Program {
         for (number, end) in &ledger.ends {
             let was_sent = network.sent.contains(number);
             match end {
-                End::Done => {}
+                End::Done | End::GivenUp => {}
                 End::Denied => assert!(!was_sent, "an error denies a command that was sent"),
                 End::InDoubt => assert!(was_sent, "a command that was never sent is in doubt"),
             }

@@ -1,0 +1,132 @@
+//! Commands whose futures are dropped. [`World::audit`] checks that none of them runs after a command
+//! that began after the drop.
+
+use std::time::Duration;
+
+use super::ms;
+use super::network::REMOTE;
+use super::node::State;
+use super::world::{COMMAND, TIMEOUT, World};
+
+const ROUND_TRIP: Duration = ms(20);
+
+fn distant() -> World {
+    let world = World::with_hosts(REMOTE, 1);
+    world.site().set_delay(ROUND_TRIP / 2);
+    world.warmed()
+}
+
+/// The network delivers the dropped command at the worst moment.
+#[test]
+fn a_dropped_command_does_not_run_after_a_later_one() {
+    for is_warm in [false, true] {
+        for has_earlier in [false, true] {
+            for size in [0, 20_000] {
+                for micros in [0, 500, 2500, 20_000] {
+                    let mut world = if is_warm {
+                        World::warm()
+                    } else {
+                        World::cold(1)
+                    };
+                    let first = world.calls.len();
+                    world
+                        .site()
+                        .detains
+                        .extend(first..=first + usize::from(has_earlier));
+                    world.start_all(has_earlier.then_some(COMMAND));
+                    let dropped = world.start(COMMAND.sized(size, 0));
+                    world.run_for(Duration::from_micros(micros));
+                    world.give_up(dropped);
+                    let later = world.start(COMMAND);
+                    world.run_for(ms(3000));
+                    world.site().release();
+                    world.expect_answers(&[later]);
+                    world.finish();
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_dropped_command_is_not_resent() {
+    let mut world = World::warm();
+    (1..=3).for_each(|host| world.site().node(host).state = State::Hidden);
+    let dropped = world.start(COMMAND);
+    world.run_for(ms(100));
+    world.give_up(dropped);
+    world.run_for(ms(10));
+    (1..=3).for_each(|host| world.site().node(host).state = State::Runs);
+    world.run_for(TIMEOUT);
+    assert_eq!(world.appends(&[dropped]), [0]);
+}
+
+#[test]
+fn callers_that_always_give_up_before_the_first_retry_still_find_a_new_leader() {
+    let mut world = World::warm();
+    world.site().depose(0, State::Silent);
+    world.site().elect(2);
+    let is_answered = (0..100).any(|_| {
+        let call = world.start(COMMAND);
+        world.run_for(ms(4));
+        world.give_up(call);
+        world.calls[call].result.is_some()
+    });
+    assert!(is_answered);
+    world.finish();
+}
+
+/// The dropped command is small and lost, or is an unfinished upload itself.
+#[test]
+fn after_a_drop_later_commands_do_not_wait_for_an_upload() {
+    for size in [0, 4 << 20] {
+        let mut world = distant();
+        let upload = world.start(COMMAND.sized(4 << 20, 0));
+        world.run_for(ms(1));
+        let dropped = world.start(COMMAND.sized(size, 0));
+        world.site().detains.insert(dropped);
+        world.run_for(ms(5));
+        world.give_up(dropped);
+        let later = world.start(COMMAND);
+        world.expect_answers(&[later]);
+        assert!(
+            world.latency(later) < 3 * ROUND_TRIP,
+            "{:?}",
+            world.latency(later)
+        );
+        assert!(world.calls[upload].result.is_none());
+        world.expect_answers(&[upload]);
+        world.finish();
+    }
+}
+
+#[test]
+fn dropping_one_command_in_a_hundred_at_most_doubles_the_p99_of_the_others() {
+    let p99 = |drops: bool| {
+        let (mut world, mut latencies) = (distant(), Vec::new());
+        world.site().set_byte_time(Duration::from_nanos(200));
+        let upload = world.start(COMMAND.sized(12 << 20, 0));
+        world.start_all([COMMAND; 64]);
+        let mut victims = Vec::new();
+        while latencies.len() < 3000 {
+            let until = victims.first().map_or(world.now() + TIMEOUT, |(_, at)| *at);
+            let Some(call) = world.next_end(until) else {
+                world.give_up(victims.remove(0).0);
+                continue;
+            };
+            assert!(call != upload && world.error(call).is_none());
+            latencies.push(world.latency(call));
+            world.start(COMMAND);
+            if drops && latencies.len() % 100 == 0 {
+                let victim = world.start(COMMAND);
+                let until = world.now() + ms(2);
+                victims.push((victim, until));
+            }
+        }
+        latencies.drain(..500);
+        latencies.sort();
+        latencies[latencies.len() * 99 / 100]
+    };
+    let (usual, with_drops) = (p99(false), p99(true));
+    assert!(with_drops <= 2 * usual, "{usual:?}, {with_drops:?}");
+}
