@@ -1,4 +1,4 @@
-//! A user's call, and a FIFO queue of such calls with their deadlines.
+//! A user's call, and a queue of such calls with their deadlines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -154,14 +154,33 @@ impl UserCall {
         self.payload.len() + BYTES_PER_CALL + digest.unwrap_or(0)
     }
 
-    fn place(&self) -> Place {
-        (self.number.is_none(), self.id)
+    pub(super) fn place(&self) -> Place {
+        match self.number {
+            Some(_) => (None, self.id),
+            None => (Some(self.due()), self.id),
+        }
+    }
+
+    /// Whether this call is far more urgent than `other`, which began earlier. Calls with similar
+    /// timeouts do not count, or a mix of timeouts would split every batch.
+    pub(super) fn overtakes(&self, other: &UserCall) -> bool {
+        self.id > other.id && self.timeout < other.timeout / 2
+    }
+
+    /// When the timeout would end, even if the call is detached. The polls of watches take turns
+    /// instead.
+    fn due(&self) -> Time {
+        match self.kind {
+            Kind::Watch => Time::ZERO,
+            Kind::Command | Kind::Read => self.begun + self.timeout,
+        }
     }
 }
 
 /// A position in the queue. Commands that already have a number come first, because other commands
-/// may have to wait for their results. Otherwise calls are in the order in which they began.
-type Place = (bool, u64);
+/// may have to wait for their results. The other calls are ordered by the time at which they are
+/// [due](UserCall::due), so one with a short timeout overtakes bulk work.
+pub(crate) type Place = (Option<Time>, u64);
 
 #[derive(Default)]
 pub(super) struct Calls {
@@ -209,8 +228,9 @@ impl Calls {
         Some(self.release(call))
     }
 
-    pub(super) fn remove(&mut self, id: u64) -> Option<UserCall> {
-        let mut places = [(true, id), (false, id)].into_iter();
+    /// Removes the call that was first queued at this place. It may have got a number since.
+    pub(super) fn remove(&mut self, (due, id): Place) -> Option<UserCall> {
+        let mut places = [(due, id), (None, id)].into_iter();
         let call = places.find_map(|place| self.by_place.remove(&place))?;
         Some(self.release(call))
     }

@@ -253,3 +253,26 @@ fn after_a_fork_every_call_fails_and_the_session_stays_open() {
     assert_eq!(world.site().carried, sent);
     assert_eq!(world.site().store().sessions.len(), 1);
 }
+
+/// The import takes about seven seconds on a link of 10 Mbit/s.
+#[test]
+fn a_call_with_a_short_timeout_overtakes_an_import() {
+    for is_detached in [false, true] {
+        let mut world = World::with_hosts(REMOTE, 1).warmed();
+        world.site().set_byte_time(Duration::from_nanos(800));
+        let start = if is_detached {
+            World::detach
+        } else {
+            World::start
+        };
+        let import = Vec::from_iter((0..800).map(|_| start(&mut world, COMMAND.sized(10_000, 0))));
+        for _ in 0..3 {
+            world.run_for(ms(1000));
+            let urgent = world.start(COMMAND.within(ms(1500)));
+            world.expect_answers(&[urgent]);
+        }
+        assert!(world.appends(&import).contains(&0));
+        world.audit().unwrap();
+        assert!(!world.appends(&import).contains(&0));
+    }
+}
