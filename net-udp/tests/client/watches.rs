@@ -9,14 +9,14 @@ mod tap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use biglock::Clock;
 use biglock::kv::Command;
+use biglock::{Clock, typed};
 use biglock_doubles::manual_time;
 use biglock_udp::codec::SAFE_DATAGRAM;
-use biglock_udp::{ClientError, KvClient, Watch};
+use biglock_udp::{ClientError, KvClient, TypedClient, Watch};
 use bytes::Bytes;
 
 use crate::cluster::Cluster;
@@ -253,4 +253,83 @@ fn closing_the_client_ends_a_wait() {
     for next in [next, watch.next(FOREVER)] {
         assert!(matches!(next, Err(ClientError::Closed)), "{next:?}");
     }
+}
+
+/// The test does the work of the client's threads, so no future lives to see a reply.
+#[test]
+fn a_watch_keeps_its_progress_if_each_future_is_dropped_after_one_poll() {
+    let scene = Scene::new();
+    let (threads, mut watch) = (
+        scene.client.client().manual_threads(),
+        scene.client.watch("a"),
+    );
+    let context = &mut Context::from_waker(Waker::noop());
+    for value in ["1", "2"] {
+        scene.put("a", value);
+        assert!(pin!(watch.next_async(SECOND)).poll(context).is_pending());
+        threads.take_job().unwrap().run();
+        let next = pin!(watch.next_async(SECOND)).poll(context);
+        assert!(matches!(next, Poll::Ready(Ok(Some(Some(it)))) if it == value));
+    }
+}
+
+#[test]
+fn a_dropped_future_does_not_prolong_a_later_wait() {
+    let scene = Scene::new();
+    let (mut watch, context) = (scene.watch("a"), &mut Context::from_waker(Waker::noop()));
+    assert!(pin!(watch.next_async(FOREVER)).poll(context).is_pending());
+    assert_eq!(block_on(watch.next_async(Duration::ZERO)).unwrap(), None);
+}
+
+#[test]
+fn after_an_undecodable_answer_a_watch_waits_for_another_one() {
+    let scene = Scene::new();
+    let client = TypedClient::<Count>::from(scene.client.client().clone());
+    let (mut watch, context) = (client.watch(()), &mut Context::from_waker(Waker::noop()));
+    for _ in 0..2 {
+        watch.next(Duration::ZERO).unwrap_err();
+    }
+    let mut wait = pin!(watch.next_async(FOREVER));
+    assert!(wait.as_mut().poll(context).is_pending());
+    scene.tap.wait_until(|it| it.unchanged >= 2);
+    assert!(wait.poll(context).is_pending());
+}
+
+/// A service that the key-value nodes do not run.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Count(u64);
+
+impl typed::Command for Count {
+    type Reply = ();
+}
+
+impl typed::State for Count {
+    type Command = Count;
+
+    fn apply(&mut self, _: biglock::Applied, _: Count) {}
+}
+
+impl typed::Queryable for Count {
+    type Query = ();
+    type Answer = u64;
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+}
+
+/// The client's clock stands still, so only a notice can cause the poll.
+#[test]
+fn a_new_leader_makes_the_watches_poll_at_once() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    let (tap, client) = Tap::client(cluster.config());
+    client.put("a", "0").unwrap();
+    let mut watch = client.watch("a");
+    watch.next(Duration::ZERO).unwrap();
+    let waiter = Waiter::start(watch, FOREVER);
+    tap.wait_until(|it| it.unchanged >= 2);
+    cluster.stop(leader);
+    cluster.client().put("a", "1").unwrap();
+    waiter.expect("1");
 }

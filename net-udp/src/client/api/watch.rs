@@ -3,14 +3,19 @@
 use std::fmt;
 use std::time::Duration;
 
+use biglock::Time;
 use bytes::Bytes;
 
-use super::future::Mode;
+use super::future::{CallFuture, Mode};
 use super::handle::Client;
 use crate::client::error::ClientError;
 use crate::client::queue::calls::{Kind, UserCall};
 use crate::client::queue::watches::{Known, Watching};
 use crate::codec::{AnswerDigest, QueryId};
+
+/// A resumed wait may exceed its timeout by this much. Restarting it instead would starve a loop
+/// that computes each timeout from one deadline.
+const TOLERANCE: Duration = Duration::from_millis(50);
 
 /// Follows the answer to a query. Create it with the method `watch` of a [`Client`], a
 /// [`KvClient`](crate::KvClient) or a [`TypedClient`](crate::TypedClient).
@@ -57,8 +62,11 @@ pub struct Watch<T, E = ClientError> {
     /// Returns the encoded query, or why it cannot be encoded.
     query: Box<dyn Fn() -> Result<Bytes, E> + Send + Sync>,
     decode: fn(Bytes) -> Result<T, E>,
-    /// The answer that `next` has returned last.
+    /// The latest answer, and whether it could be decoded.
     known: Option<Known>,
+    is_undecodable: bool,
+    /// The call of a dropped future, and when its wait ends.
+    pending: Option<(CallFuture, Time)>,
 }
 
 impl<T, E: From<ClientError>> Watch<T, E> {
@@ -72,6 +80,8 @@ impl<T, E: From<ClientError>> Watch<T, E> {
             query: Box::new(query),
             decode,
             known: None,
+            is_undecodable: false,
+            pending: None,
         }
     }
 
@@ -85,13 +95,19 @@ impl<T, E: From<ClientError>> Watch<T, E> {
     /// # Errors
     /// Like a [read](Client::read), for example if the cluster has no majority for the client's
     /// timeout. Also if the client is [closed](Client::close), which ends the wait. No change is
-    /// lost by an error, so you can call `next` again.
+    /// lost by an error, so you can call `next` again. If an answer cannot be decoded, the next
+    /// call waits for another one, and repeats the error at its timeout.
     pub fn next(&mut self, timeout: Duration) -> Result<Option<T>, E> {
+        self.pending = None;
         Mode::block(|mode| self.find_change(mode, timeout))
     }
 
     /// Like [`next`](Watch::next), as a future that works with any executor. The wait begins when
-    /// the future is first polled. Dropping the future loses no change.
+    /// the future is first polled.
+    ///
+    /// Dropping the future loses neither a change nor its progress, so it suits a `select!` loop.
+    /// The next future continues the same read, so its answer can be as old as the first poll of
+    /// the dropped future.
     ///
     /// # Errors
     /// See [`next`](Watch::next).
@@ -100,25 +116,44 @@ impl<T, E: From<ClientError>> Watch<T, E> {
     }
 
     async fn find_change(&mut self, mode: Mode, timeout: Duration) -> Result<Option<T>, E> {
-        let (client, query) = (&self.client, (self.query)()?);
-        let answer = match self.known.clone() {
-            None => client.start(mode, Kind::Read, query).await?,
-            Some(known) => {
-                let watching = Watching {
-                    known,
-                    query: QueryId::of(&query),
-                    until: client.shared().system.clock.now() + timeout,
-                };
-                let call = UserCall::of_watch(query, client.timeout, watching);
-                client.start_call(mode, call).await?
+        let until = self.client.shared().system.clock.now() + timeout;
+        self.pending.take_if(|(_, end)| *end > until + TOLERANCE);
+        loop {
+            let is_resumed = self.pending.is_some();
+            let (call, _) = match self.pending.take() {
+                Some(pending) => self.pending.insert(pending),
+                None => self.pending.insert(self.start(mode, until)?),
+            };
+            let answer = call.await;
+            self.pending = None;
+            let answer = answer?;
+            let is_unchanged = self.known.as_ref().is_some_and(|it| it.answer == answer);
+            if is_unchanged && is_resumed {
+                // That was the end of an earlier wait.
+                continue;
             }
-        };
-        if self.known.as_ref().is_some_and(|it| it.answer == answer) {
-            return Ok(None);
+            if is_unchanged && !self.is_undecodable {
+                return Ok(None);
+            }
+            let (value, digest) = ((self.decode)(answer.clone()), AnswerDigest::of(&answer));
+            (self.known, self.is_undecodable) = (Some(Known { answer, digest }), value.is_err());
+            return value.map(Some);
         }
-        let (value, digest) = ((self.decode)(answer.clone())?, AnswerDigest::of(&answer));
-        self.known = Some(Known { answer, digest });
-        Ok(Some(value))
+    }
+
+    /// Starts a call that ends with a new answer, or with the known one at the returned time.
+    fn start(&self, mode: Mode, until: Time) -> Result<(CallFuture, Time), E> {
+        let (client, query) = (&self.client, (self.query)()?);
+        let Some(known) = self.known.clone() else {
+            return Ok((client.start(mode, Kind::Read, query), Time::ZERO));
+        };
+        let watching = Watching {
+            known,
+            query: QueryId::of(&query),
+            until,
+        };
+        let call = UserCall::of_watch(query, client.timeout, watching);
+        Ok((client.start_call(mode, call), until))
     }
 }
 

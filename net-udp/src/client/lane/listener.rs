@@ -53,7 +53,7 @@ impl Lane {
                 self.ask_for_notices(listener, &nodes);
                 (told, renewal) = (nodes, self.now() + POLL_INTERVAL);
             }
-            notice = self.receive_notice();
+            notice = self.receive_notice(shared, outside);
         }
     }
 
@@ -65,11 +65,23 @@ impl Lane {
     }
 
     /// Returns `None` after a timeout, or for any other datagram.
-    fn receive_notice(&mut self) -> Option<Notice> {
+    fn receive_notice(&mut self, shared: &Shared, outside: &mut Outside) -> Option<Notice> {
         let datagram = self.io.receive_one(WAIT)?;
         let (_, reply) = codec::decode_client_reply(datagram, self.state.config.cluster).ok()?;
+        let is_own_cluster = self.state.binding.tag().write(reply.xid) == reply.xid;
         match &reply.outcome {
-            Outcome::Value(notice) if self.state.is_notice(&reply) => bounded::decode(notice).ok(),
+            _ if !self.state.is_notice(&reply) => None,
+            Outcome::Value(notice) => bounded::decode(notice).ok(),
+            // There is a new leader. The watches may be on the old one, so poll the new one now.
+            &Outcome::NotLeader {
+                leader: Some((leader, _)),
+            } if is_own_cluster => {
+                if self.state.servers.knows(leader) {
+                    self.state.first_node = leader;
+                    self.publish(shared, outside);
+                }
+                Some(Notice::Missed)
+            }
             _ => None,
         }
     }
