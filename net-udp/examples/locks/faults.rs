@@ -11,7 +11,9 @@ use std::time::Duration;
 use biglock::{Clock, NodeId, Time};
 use biglock_doubles::udp::FakeServer;
 use biglock_launcher::{Ports, Process, Signal};
-use biglock_udp::{ClientConfig, TypedClient, UdpConfig, UdpTransport};
+use biglock_udp::{
+    ClientConfig, ClientError, TypedClient, TypedClientError, UdpConfig, UdpTransport,
+};
 use tempfile::TempDir;
 
 use crate::lease::Lease;
@@ -218,4 +220,26 @@ fn no_two_holders_overlap_under_faults() {
     let terms = std::collections::BTreeSet::from_iter(grants.iter().map(|it| it.token.term));
     println!("{} grants in {} terms", grants.len(), terms.len());
     assert!(terms.len() > 1, "no fault has replaced a leader");
+}
+
+#[test]
+fn a_lease_allows_for_slew_and_its_renewal_ends_with_it() {
+    let mut cluster = Cluster::start();
+    let (client, runtime) = (cluster.client(), tokio::runtime::Runtime::new().unwrap());
+    let acquire = |_| {
+        runtime
+            .block_on(Lease::acquire(&client, "printer", TTL))
+            .ok()
+    };
+    let mut lease = (0..100).find_map(acquire).expect("the lock is granted");
+    cluster.nodes.clear();
+    let remaining = lease.remaining();
+    assert!(remaining <= TTL * 11 / 13);
+    let error = runtime.block_on(lease.renew()).unwrap_err();
+    match error.downcast_ref() {
+        Some(TypedClientError::Client(ClientError::TimedOut { timeout, .. })) => {
+            assert!(*timeout <= remaining);
+        }
+        _ => assert!(lease.remaining().is_zero(), "{error}"),
+    }
 }

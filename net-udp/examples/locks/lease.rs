@@ -7,9 +7,10 @@ use biglock_udp::TypedClient;
 
 use crate::service::{Locks, Owner, Request, Status, Token};
 
-/// A holder gives up `ttl / DRIFT_DIVISOR` of its lease, in case its clock is slower than the
-/// leader's.
-const DRIFT_DIVISOR: u32 = 100;
+/// We assume that no clock runs fast or slow by more than one part in `SLEW`, which is chrony's
+/// default limit. If the holder's clock is slow and the leader's is fast, the holder measures only
+/// `(SLEW - 1) / (SLEW + 1)` of the TTL before the lease ends.
+const SLEW: u32 = 12;
 
 const EXPIRED: &str = "the lease has expired: acquire the lock again";
 
@@ -48,8 +49,10 @@ impl Lease {
             clock: Clock::monotonic(),
             sent: Time::ZERO,
         };
-        let mut status = place.extend(&Request::Acquire { owner, lock, ttl }).await?;
-        let mut watch = client.watch(owner);
+        let mut status = place
+            .extend(client, &Request::Acquire { owner, lock, ttl })
+            .await?;
+        let (mut watch, hasty) = (client.watch(owner), client.with_timeout(ttl));
         loop {
             let until_renewal = (place.sent + ttl / 3).since(place.clock.now());
             status = match status {
@@ -58,7 +61,9 @@ impl Lease {
                 Status::Held(token) if !place.remaining().is_zero() => {
                     return Ok(Lease { place, token });
                 }
-                _ if until_renewal.is_zero() => place.extend(&Request::Renew(owner)).await?,
+                _ if until_renewal.is_zero() => {
+                    place.extend(&hasty, &Request::Renew(owner)).await?
+                }
                 _ => watch.next_async(until_renewal).await?.unwrap_or(status),
             };
         }
@@ -69,20 +74,30 @@ impl Lease {
         self.place.remaining()
     }
 
-    /// Restarts the lease. Call it every third of the TTL. After an error, the lock is still held
-    /// for the time that [remains](Lease::remaining).
+    /// Restarts the lease. Call it every third of the TTL. It returns by the end of the lease.
+    /// After an error, the lock is still held for the time that [remains](Lease::remaining).
     pub async fn renew(&mut self) -> Result<(), BoxError> {
-        match self.place.extend(&Request::Renew(self.place.owner)).await? {
-            Status::Held(_) => Ok(()),
+        let (remaining, place) = (self.remaining(), &mut self.place);
+        if remaining.is_zero() {
+            return Err(EXPIRED.into());
+        }
+        // The short timeout also lets the request overtake bulk work on the same client.
+        let hasty = place.client.with_timeout(remaining);
+        match place.extend(&hasty, &Request::Renew(place.owner)).await? {
+            Status::Held(_) if !place.remaining().is_zero() => Ok(()),
             _ => Err(EXPIRED.into()),
         }
     }
 }
 
 impl Place {
-    async fn extend(&mut self, request: &Request) -> Result<Status, BoxError> {
+    async fn extend(
+        &mut self,
+        client: &TypedClient<Locks>,
+        request: &Request,
+    ) -> Result<Status, BoxError> {
         let sent = self.clock.now();
-        let status = self.client.call_async(request).await?;
+        let status = client.call_async(request).await?;
         if status != Status::Gone {
             self.sent = sent;
         }
@@ -90,7 +105,7 @@ impl Place {
     }
 
     fn remaining(&self) -> Duration {
-        let end = self.sent + (self.ttl - self.ttl / DRIFT_DIVISOR);
+        let end = self.sent + self.ttl / (SLEW + 1) * (SLEW - 1);
         end.since(self.clock.now())
     }
 }

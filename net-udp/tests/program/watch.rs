@@ -33,3 +33,19 @@ fn watch_fails_once_no_node_answers() {
     cluster.nodes.clear();
     watch.ended().exited_with(6, &["cannot watch \"a\""]);
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn watch_ends_when_its_reader_does() {
+    let cluster = Cluster::start(1);
+    cluster.expect(&["put", "a", "ready"], "");
+    let script = r#"set -o pipefail; "$0" watch a --insecure --servers="$1" | grep -q ready"#;
+    let mut shell = std::process::Command::new("bash");
+    shell.args([
+        "-c",
+        script,
+        env!("CARGO_BIN_EXE_biglock"),
+        &cluster.servers(1),
+    ]);
+    Program::start(&mut shell).ended().succeeded();
+}

@@ -62,6 +62,25 @@ pub fn print_json(result: &impl Serialize) -> anyhow::Result<()> {
     })?)
 }
 
+/// Exits with success as soon as the reader of standard output has closed its pipe, as `grep -q`
+/// does at its first match. On other systems than Linux, only the next write notices that.
+pub fn exit_with_reader() {
+    #[cfg(target_os = "linux")]
+    drop(std::thread::Builder::new().name("stdout".into()).spawn(|| {
+        use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+        use std::os::fd::AsFd;
+
+        let stdout = io::stdout();
+        // Without any requested events, only an error or a hang-up ends the wait.
+        let mut polled = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
+        while poll(&mut polled, PollTimeout::NONE) == Err(nix::Error::EINTR) {}
+        let closed = PollFlags::POLLERR | PollFlags::POLLHUP;
+        if polled[0].revents().is_some_and(|it| it.intersects(closed)) {
+            std::process::exit(0);
+        }
+    }));
+}
+
 /// Prints a note to standard error, because standard output is reserved for the result.
 pub fn note(text: fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "biglock: {text}");
