@@ -18,7 +18,7 @@ mod reports;
 mod shutdown;
 mod snapshot;
 
-mod futures;
+pub(super) mod futures;
 mod operation;
 mod unchecked;
 pub(super) mod unpolled;

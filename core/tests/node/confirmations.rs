@@ -30,9 +30,9 @@ fn latest_reply(bench: &Bench, index: u64) -> Body {
 #[test]
 fn only_a_round_that_begins_after_the_call_confirms_it() {
     let bench = leader_of_three(MemoryStorage::new(), ());
-    let mut first = bench.node.confirm_leadership_async();
+    let mut first = bench.node.confirm_leadership_async().started();
     let reply = latest_reply(&bench, 1);
-    let mut second = bench.node.confirm_leadership_async();
+    let mut second = bench.node.confirm_leadership_async().started();
     assert!(poll(&mut first).is_pending());
     bench.deliver(2, 1, reply.clone());
     assert!(matches!(poll(&mut first), Poll::Ready(Ok(Term(1)))));
@@ -56,7 +56,7 @@ fn a_follower_names_the_leader() {
 fn a_deposed_leader_passes_a_read_barrier_but_is_not_confirmed() {
     let bench = leader_of_three(MemoryStorage::new(), ());
     assert!(bench.node.is_leader());
-    let mut confirmation = bench.node.confirm_leadership_async();
+    let mut confirmation = bench.node.confirm_leadership_async().started();
     let node = bench.node.clone();
     let barrier = begin("a read barrier", move || node.read_barrier());
     bench.until_left("read");
@@ -87,12 +87,12 @@ fn a_lease_confirms_nothing_and_serves_reads_again_afterwards() {
     for id in [2, 3] {
         bench.deliver(id, 1, matched(1));
     }
-    let mut confirmation = bench.node.confirm_leadership_async();
+    let mut confirmation = bench.node.confirm_leadership_async().started();
     bench.deliver(2, 1, latest_reply(&bench, 1));
     assert!(matches!(poll(&mut confirmation), Poll::Ready(Ok(_))));
-    let is_leased = || poll(&mut bench.node.read_barrier_async()).is_ready();
+    let is_leased = || poll(&mut bench.node.read_barrier_async().started()).is_ready();
     assert!(is_leased());
-    let mut confirmation = bench.node.confirm_leadership_async();
+    let mut confirmation = bench.node.confirm_leadership_async().started();
     assert!(poll(&mut confirmation).is_pending());
     bench.deliver(3, 1, latest_reply(&bench, 1));
     assert!(matches!(poll(&mut confirmation), Poll::Ready(Ok(_))));
@@ -106,7 +106,7 @@ fn a_confirmation_waits_for_the_state_machine() {
     let proposal = bench.node.propose("step 1").unwrap();
     bench.deliver(2, 1, matched(proposal.index()));
     applying.recv_timeout(TIMEOUT).unwrap();
-    let mut confirmation = bench.node.confirm_leadership_async();
+    let mut confirmation = bench.node.confirm_leadership_async().started();
     bench.deliver(2, 1, latest_reply(&bench, 2));
     assert!(poll(&mut confirmation).is_pending());
     go.send(Release::Done);
@@ -133,7 +133,7 @@ fn confirmations_are_limited_and_end_with_the_node() {
         config.max_pending_reads = 1;
     });
     bench.elect();
-    let mut waiting = bench.node.confirm_leadership_async();
+    let mut waiting = bench.node.confirm_leadership_async().started();
     let second = bench.node.confirm_leadership();
     assert!(matches!(second, Err(ConfirmError::Busy)));
     drop(bench);

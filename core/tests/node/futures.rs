@@ -120,6 +120,19 @@ fn a_change_of_the_leadership() {
 }
 
 #[test]
+fn a_future_does_nothing_until_it_is_polled() {
+    let bench = leader_of_three(MemoryStorage::new(), ());
+    let before = bench.node.status();
+    drop(bench.node.change_members_async(&add_learner(4)));
+    drop(bench.node.force_transfer_leadership_async(3));
+    let after = bench.node.status();
+    assert_eq!(
+        (after.last_log, after.transferring_to),
+        (before.last_log, None)
+    );
+}
+
+#[test]
 fn a_snapshot() {
     let bench = leader_of_three(MemoryStorage::new(), ());
     let taken = bench.node.snapshot_async();
@@ -245,8 +258,8 @@ fn dropped_futures_do_not_accumulate() {
     };
     let kept = Task::waiting(bench.node.wait_for_applied_async(1));
     for _ in 0..1000 {
-        drop(bench.node.wait_for_leader_async());
-        drop(bench.node.wait_for_applied_async(7));
+        drop(bench.node.wait_for_leader_async().started());
+        drop(bench.node.wait_for_applied_async(7).started());
     }
     assert!((1..200).contains(&waiting()), "{}", waiting());
     assert!(!kept.is_woken());

@@ -51,7 +51,7 @@ fn a_state_machine_without_room_for_a_snapshot_continues() {
 
         // A request does not wait for the whole pause.
         database.file().failing = None;
-        let (applied, taken) = (node.status().applied_index, node.snapshot_async());
+        let (applied, taken) = (node.status().applied_index, node.snapshot_async().started());
         pass_until(&node, 1300, |node| !node.status().disk.lacks_room);
         drop(taken);
         assert!(node.status().last_snapshot.index >= applied);

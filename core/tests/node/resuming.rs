@@ -213,7 +213,7 @@ impl Follower {
                 Some(1) => threads.apply_turn(outside).unwrap(),
                 Some(_) => match inputs.next().unwrap() {
                     Input::Message(message) => threads.receive(outside, message.clone()),
-                    Input::TakeSnapshot => drop(self.node.snapshot_async()),
+                    Input::TakeSnapshot => drop(self.node.snapshot_async().started()),
                 },
             }
         }

@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use super::Node;
 use crate::Outside;
 use crate::lock::OneshotReceiver;
 use crate::node::{Leadership, NodeThreads, Responder, Seen, Stopped, WaitCondition, WaitError};
@@ -53,12 +52,6 @@ impl<X, T: Unpin, F: Fn(Option<X>) -> T + Unpin> Future for Operation<X, T, F> {
 /// drops a waiting caller.
 pub(super) fn or_stopped(seen: Option<Seen>) -> Result<Leadership, Stopped> {
     seen.unwrap_or(Err(Stopped::Shutdown))
-}
-
-impl Node {
-    pub(super) fn watch(&self, condition: WaitCondition) -> OneshotReceiver<Seen> {
-        self.shared.watch(&mut Outside::caller(), condition)
-    }
 }
 
 impl NodeThreads {

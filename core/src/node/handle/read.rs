@@ -75,7 +75,9 @@ impl Node {
     #[doc(alias = "Barrier")]
     #[doc(alias = "applied_index_at_least")]
     pub fn wait_for_applied(&self, index: u64, timeout: Duration) -> Result<(), WaitError> {
-        let applied = self.watch(WaitCondition::Applied(index));
+        let applied = self
+            .shared
+            .watch(&mut Outside::caller(), WaitCondition::Applied(index));
         let seen = applied.wait_for(&Outside::caller(), timeout);
         or_stopped(seen.map_err(|_| WaitError::TimedOut)?)?;
         Ok(())

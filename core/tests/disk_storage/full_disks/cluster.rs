@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     pub fn transfer(&mut self, to: u64) {
-        let _transfer = self.leader().transfer_leadership_async(to);
+        let _transfer = self.leader().transfer_leadership_async(to).started();
         self.settle();
         assert!(self.nodes[&to].is_leader());
     }

@@ -136,7 +136,7 @@ impl Aftermath<'_> {
                         .map(|leader| leader.node.propose("later")),
                 );
                 self.take_turns();
-                drop(self.scene.member.node.snapshot_async());
+                drop(self.scene.member.node.snapshot_async().started());
                 self.take_turns();
             }
             stalled.iter().for_each(Thread::unpark);
@@ -379,7 +379,7 @@ impl Aftermath<'_> {
         }
         self.reached_if(true, "a node resumes on its bookmarks");
         assert_eq!(view.applied, applied, "a node resumes at its state");
-        drop(node.snapshot_async());
+        drop(node.snapshot_async().started());
         self.work();
         let stored = self.scene.world.disk(id).snapshot;
         let stored = stored.map(|snapshot| snapshot.last.index);

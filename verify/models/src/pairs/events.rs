@@ -271,9 +271,9 @@ impl Cause {
         match self {
             Cause::State => {}
             Cause::Command => drop(leader.node.propose("cause")),
-            Cause::OwnRead => drop(cluster.member(id).node.read_barrier_async()),
-            Cause::ReadOfPeer => drop(cluster.member(other?).node.read_barrier_async()),
-            Cause::Snapshot => drop(cluster.member(id).node.snapshot_async()),
+            Cause::OwnRead => drop(cluster.member(id).node.read_barrier_async().started()),
+            Cause::ReadOfPeer => drop(cluster.member(other?).node.read_barrier_async().started()),
+            Cause::Snapshot => drop(cluster.member(id).node.snapshot_async().started()),
             Cause::Join if leader.id == id => cluster.join(id),
             Cause::Join | Cause::LeaderSuspected => {}
             Cause::TransferToNode => transfer(id),

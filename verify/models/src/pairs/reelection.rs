@@ -315,7 +315,7 @@ impl History {
                 for _ in 0..2 {
                     drop(leader.propose("later"));
                     self.replicate(id, VOTERS);
-                    drop(leader.snapshot_async());
+                    drop(leader.snapshot_async().started());
                 }
                 self.replicate(id, VOTERS);
                 (0..2).for_each(|_| self.replicate(id, &[1, 3, 4]));

@@ -108,7 +108,7 @@ impl Trial {
             .side(&scene, true, |_, _| ());
         watcher.task.wake_by_ref();
         cluster.propose("background");
-        drop(scene.member.node.snapshot_async());
+        drop(scene.member.node.snapshot_async().started());
         cluster.has_sleepers = call.always_blocks();
         cluster.refresh();
         let call = call.side(&scene, false, |_, _| ());

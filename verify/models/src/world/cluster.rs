@@ -225,7 +225,12 @@ impl Cluster {
         self.due.push(Due::default());
         let (id, address) = (NodeId(id), String::new());
         let change = Change::AddLearner { id, address };
-        drop(self.member(leader).node.change_members_async(&change));
+        drop(
+            self.member(leader)
+                .node
+                .change_members_async(&change)
+                .started(),
+        );
     }
 
     /// Asks the leader, which must be node 1, to add a new learner. The link between the two is cut
@@ -372,7 +377,7 @@ impl Cluster {
             commands.iter().for_each(|command| self.propose(command));
             self.settle();
             if snapshot {
-                drop(leader.snapshot_async());
+                drop(leader.snapshot_async().started());
                 self.settle();
             }
         }

@@ -105,14 +105,18 @@ impl Call {
         let success = |()| "success".to_string();
         let removal = |id: NodeId| Change::Remove(id);
         match self {
-            Read => later(node.read_barrier_async(), success),
-            Snapshot => later(node.snapshot_async(), |last| {
+            Read => later(node.read_barrier_async().started(), success),
+            Snapshot => later(node.snapshot_async().started(), |last| {
                 format!("a snapshot up to entry {}", last.index)
             }),
-            WaitForChange => later(node.wait_for_change_async(known.leadership), |seen| {
-                format!("{} with leader {}", seen.term, or_none(seen.leader))
-            }),
-            WaitForApplied => later(node.wait_for_applied_async(known.applied + 1), success),
+            WaitForChange => later(
+                node.wait_for_change_async(known.leadership).started(),
+                |seen| format!("{} with leader {}", seen.term, or_none(seen.leader)),
+            ),
+            WaitForApplied => later(
+                node.wait_for_applied_async(known.applied + 1).started(),
+                success,
+            ),
             GetStatus => at_once(summary(&node.status())),
             CheckLeader => {
                 threads.check_leader(outside);
@@ -148,7 +152,9 @@ impl Call {
                     }
                 })
             }
-            Confirm => later(node.confirm_leadership_async(), |term| term.to_string()),
+            Confirm => later(node.confirm_leadership_async().started(), |term| {
+                term.to_string()
+            }),
             Transfer | ForceTransfer => {
                 let begun = match self {
                     Transfer => threads.begin_transfer(outside, RIVAL),
@@ -167,11 +173,18 @@ impl Call {
             }),
             Move => change(|caller| threads.move_member(outside, RIVAL, &command, caller)),
             RemoveSelf => change(|caller| threads.change_members(outside, &removal(OWN), caller)),
-            RemoveTarget => later(node.force_change_members_async(&removal(RIVAL)), success),
+            RemoveTarget => later(
+                node.force_change_members_async(&removal(RIVAL)).started(),
+                success,
+            ),
             RemoveLearner => change(|to| threads.change_members(outside, &removal(LEARNER), to)),
-            RemoveVoter => later(node.change_members_async(&removal(FIRST_LEADER)), success),
+            RemoveVoter => later(
+                node.change_members_async(&removal(FIRST_LEADER)).started(),
+                success,
+            ),
             Promote => later(
-                node.change_members_async(&Change::Promote(LEARNER)),
+                node.change_members_async(&Change::Promote(LEARNER))
+                    .started(),
                 success,
             ),
         }

@@ -88,7 +88,10 @@ fn failures(world: &World) {
     let script = move |cluster: &mut Cluster| {
         let node = &member.node;
         let proposal = node.propose("own");
-        let (read, snapshot) = (node.read_barrier_async(), node.snapshot_async());
+        let (read, snapshot) = (
+            node.read_barrier_async().started(),
+            node.snapshot_async().started(),
+        );
         let tasks = [
             Task::new(async move {
                 if let Ok(proposal) = proposal {

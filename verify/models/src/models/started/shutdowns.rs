@@ -142,7 +142,7 @@ fn two_shutdowns(world: &World) {
 fn start(cluster: &mut Cluster, thread: &'static str, race: &Race) {
     let (world, member) = (cluster.world.clone(), cluster.member(1).clone());
     if thread == "snapshot" {
-        drop(member.node.snapshot_async());
+        drop(member.node.snapshot_async().started());
     }
     cluster.refresh();
     let has_work = cluster.work_until(|cluster| cluster.has_work(1, thread));

@@ -159,7 +159,7 @@ fn log_reader(world: &World) {
         match event {
             "snapshot" => {
                 cluster.propose("b");
-                drop(leader.snapshot_async());
+                drop(leader.snapshot_async().started());
             }
             "new leader" => drop(leader.internals().begin_transfer(outside, NodeId(2))),
             _ => drop(leader.internals().stop(outside, Stopped::Shutdown)),
