@@ -104,6 +104,37 @@ fn a_learner_that_never_answered_is_not_promoted() {
     );
 }
 
+#[test]
+fn an_evicted_session_tells_what_became_of_its_commands_until_it_is_forgotten() {
+    let (reply, patience) = (Bytes::from(vec![0; 40 << 20]), Duration::from_secs(1));
+    let call = |session, sequence, seen| SessionRequest::Call {
+        session,
+        sequence,
+        seen,
+        command: Bytes::new(),
+    };
+    for end in ["close", "expiry", "later evictions"] {
+        let mut sessions = Sessions::default();
+        let mut handle =
+            |index, time, request| sessions.handle(index, time, &request, |_| reply.clone());
+        let now = Time::ZERO;
+        for session in 1..=if end == "later evictions" { 4 } else { 1 } {
+            handle(session, now, SessionRequest::Open { patience });
+            handle(9, now, call(session, 2, 2));
+            handle(9, now, call(session, 4, 2));
+            assert_eq!(handle(9, now, call(session, 3, 2)), SessionReply::Expired);
+            assert_eq!(handle(9, now, call(session, 1, 2)), SessionReply::Forgotten);
+            assert_eq!(handle(9, now, call(session, 3, 4)), SessionReply::Closed);
+            assert!(handle(9, now, call(session, 4, 5)) == SessionReply::Done(reply.clone()));
+        }
+        if end == "close" {
+            handle(9, now, SessionRequest::Close { session: 1 });
+        }
+        let later = now + patience * if end == "expiry" { 2 } else { 0 };
+        assert_eq!(handle(9, later, call(1, 3, 4)), SessionReply::Expired);
+    }
+}
+
 /// The size of the replies that clients have not confirmed is limited, so that the table always
 /// fits into a snapshot. A client that never confirms replies loses its own session and no other.
 #[test]

@@ -89,7 +89,10 @@ fn a_command_that_ended_its_session_does_not_run_again() {
     });
     let error = client(&network).call("once").unwrap_err();
     assert_eq!(runs.load(Ordering::SeqCst), 1, "the command ran once");
-    assert!(matches!(error, ClientError::SessionExpired), "{error}");
+    assert!(
+        matches!(error, ClientError::AnswerTooLarge { .. }),
+        "{error}"
+    );
     assert!(error.may_have_run());
 }
 

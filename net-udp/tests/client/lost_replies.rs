@@ -147,7 +147,8 @@ fn a_duplicated_not_leader_reply_does_not_settle_a_call() {
 fn an_expired_session_is_reported_once_and_then_replaced() {
     let server = server(|call| {
         vec![Outcome::Session(match call {
-            1 => SessionReply::Expired,
+            // The command, and the inquiry about it.
+            1 | 2 => SessionReply::Expired,
             _ => SessionReply::Done(done()),
         })]
     });

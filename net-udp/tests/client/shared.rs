@@ -100,6 +100,23 @@ fn values_of_all_sizes_reach_their_own_callers() {
     }
 }
 
+/// The small reply makes the client send all commands at once, so the cluster evicts its session.
+#[test]
+fn a_burst_of_large_replies_fails_no_call() {
+    let cluster = Cluster::start(1);
+    let (client, value) = (cluster.client().with_timeout(5 * TIMEOUT), vec![7; 3 << 20]);
+    client.put("large", value.clone()).unwrap();
+    let calls = Vec::from_iter((0..26).map(|_| {
+        let swap = started(client.compare_and_swap_async("large", None, ""));
+        (swap, started(client.append_async("visits", "x")))
+    }));
+    for (swap, append) in calls {
+        assert!(matches!(block_on(swap).unwrap(), Swapped::Found(Some(it)) if it == value));
+        block_on(append).unwrap();
+    }
+    assert_eq!(client.get("visits").unwrap().unwrap().len(), 26);
+}
+
 #[test]
 fn five_thousand_blocked_threads_each_get_their_own_reply() {
     const THREADS: usize = 5000;

@@ -21,7 +21,7 @@ pub(crate) enum Kind {
     Watch,
 }
 
-/// A command's session and sequence number. It keeps both until it ends.
+/// A command's session and sequence number. It keeps both unless it is known never to have run.
 #[derive(Clone, Copy)]
 pub(crate) struct Number {
     pub(crate) session: u64,
@@ -69,6 +69,8 @@ pub(crate) struct UserCall {
     pub(crate) has_stray_attempt: bool,
     /// Whether this is a small command that was sent singly, and answered with `Busy`.
     pub(crate) was_busy: bool,
+    /// Whether the command's session has ended, so that it only asks for its outcome.
+    pub(crate) is_inquiry: bool,
     /// Set if the kind is `Watch`.
     watching: Option<Box<Watching>>,
     /// `None` once the caller has its result.
@@ -96,6 +98,7 @@ impl UserCall {
             recipients: Recipients::None,
             has_stray_attempt: false,
             was_busy: false,
+            is_inquiry: false,
             watching: None,
             result: Some(result),
         };
@@ -111,6 +114,18 @@ impl UserCall {
         let (mut call, receiver) = UserCall::new(Kind::Watch, query, timeout);
         call.watching = Some(Box::new(watching));
         (call, receiver)
+    }
+
+    /// Makes a command new again, because it has never run and its session has ended.
+    pub(crate) fn restart(&mut self) {
+        (self.number, self.recipients) = (None, Recipients::None);
+        (
+            self.may_have_run,
+            self.has_stray_attempt,
+            self.was_busy,
+            self.is_inquiry,
+        ) = Default::default();
+        self.is_large = self.payload.len() > MAX_BATCHED_CALL;
     }
 
     pub(crate) fn watching(&self) -> &Watching {

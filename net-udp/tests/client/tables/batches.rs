@@ -146,7 +146,9 @@ fn if_the_session_expires_within_a_batch_only_sent_calls_are_in_doubt() {
             assert!(matches!(error, Some(ClientError::SessionExpired)));
         }
         world.expect_answers(&unsent);
-        assert_eq!(world.appends(&sent), [1; 6]);
+        // The second entry is the inquiry.
+        assert_eq!(world.appends(&sent[..finished]), vec![1; finished]);
+        assert_eq!(world.appends(&sent[finished..]), vec![2; 6 - finished]);
         assert_eq!(sessions_used(&world), 2);
         world.finish();
     }

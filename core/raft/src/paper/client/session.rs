@@ -5,6 +5,7 @@
 //! the same order, so all tables are equal. A snapshot contains the table together with the state
 //! machine.
 
+mod evicted;
 mod table;
 
 use std::time::Duration;
@@ -13,8 +14,10 @@ use biglock_base::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use self::evicted::Evicted;
 use self::table::{Session, Table};
 use crate::extensions::events::SessionExtensions;
+use crate::primitives::Transient;
 
 /// A request to open, use or close a client session. It is replicated as a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -32,7 +35,8 @@ pub enum SessionRequest {
         /// The command's sequence number within the session. The first can be any positive number.
         sequence: u64,
         /// The client has received the replies to all commands with a lower sequence number than
-        /// this, so those replies can be dropped from the cache.
+        /// this, so those replies can be dropped from the cache. A call with `seen > sequence`
+        /// never runs. After an eviction, such a call asks what has become of its command.
         seen: u64,
         /// The command for the state machine.
         #[serde(deserialize_with = "biglock_base::codec::read_bytes")]
@@ -78,7 +82,8 @@ pub enum SessionReply {
     Expired,
     /// The command ran, but its reply was dropped because the client had acknowledged it.
     Forgotten,
-    /// The session is closed.
+    /// The session is closed. As the reply to a call with `seen > sequence`, it also means that the
+    /// command has never run.
     Closed,
 }
 
@@ -113,6 +118,8 @@ pub struct Sessions {
     /// Replicated state of Biglock's extensions. Only code in `extensions/` can access its fields.
     #[serde(skip)]
     pub(crate) ext: SessionExtensions,
+    #[serde(skip)]
+    evicted: Transient<Evicted>,
 }
 
 impl Sessions {
@@ -126,6 +133,7 @@ impl Sessions {
         run: impl FnOnce(&[u8]) -> Bytes,
     ) -> SessionReply {
         self.expire(time);
+        self.evicted.0.expire(time);
         match request {
             SessionRequest::Open { patience } => {
                 self.make_room();
@@ -157,9 +165,12 @@ impl Sessions {
                 while self.bytes > MAX_REPLY_BYTES {
                     self.drop_replies();
                 }
-                reply.unwrap_or(SessionReply::Expired)
+                let is_inquiry = reply.is_none() && seen > sequence;
+                let outcome = is_inquiry.then(|| self.evicted.0.outcome(time, *session, *sequence));
+                reply.or(outcome.flatten()).unwrap_or(SessionReply::Expired)
             }
             SessionRequest::Close { session } => {
+                self.evicted.0.forget(*session);
                 if self.end(*session) {
                     SessionReply::Closed
                 } else {
@@ -233,15 +244,18 @@ impl Sessions {
         } else {
             self.open.largest()
         };
-        if let Some(session) = ends {
-            self.end(session);
+        if let Some(id) = ends
+            && let Some(session) = self.open.end(id)
+        {
+            self.bytes -= session.bytes();
+            self.evicted.0.add(id, session);
         }
     }
 
     /// Ends a session. Returns false if it does not exist.
     pub(crate) fn end(&mut self, session: u64) -> bool {
         let ended = self.open.end(session);
-        self.bytes -= ended.unwrap_or(0);
+        self.bytes -= ended.as_ref().map_or(0, Session::bytes);
         ended.is_some()
     }
 }

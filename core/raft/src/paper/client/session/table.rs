@@ -71,11 +71,11 @@ impl Table {
         Some(result)
     }
 
-    /// Ends a session, if it is open. Returns the size of its replies in bytes.
-    pub(crate) fn end(&mut self, id: u64) -> Option<u64> {
+    /// Ends a session and returns it, if it is open.
+    pub(crate) fn end(&mut self, id: u64) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
         self.order.0.remove(id, &session);
-        Some(session.bytes.0)
+        Some(session)
     }
 
     /// The ID of each session, and the size of its replies in bytes.
@@ -147,6 +147,11 @@ impl Session {
 
     pub(crate) fn expires(&self) -> Time {
         self.last_used + self.timeout
+    }
+
+    /// The total size of the cached replies.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.0
     }
 
     pub(crate) fn reply(&self, sequence: u64) -> Option<&Bytes> {
