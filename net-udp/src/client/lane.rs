@@ -54,6 +54,11 @@ pub(super) trait Callers {
     /// The earliest of their deadlines.
     fn deadline(&self) -> Time;
 
+    /// Whether they resend the request in another form if the node is busy.
+    fn resend_if_busy(&self) -> bool {
+        false
+    }
+
     /// Whether all of them have dropped their futures.
     fn have_given_up(&self) -> bool {
         false
@@ -148,6 +153,7 @@ impl Lane {
         let request = state.next_request(ask);
         let writes = request.writes();
         let mut call = Call::new(io.now(), state, request, target, until);
+        call.ends_if_busy = callers.resend_if_busy();
         let mut end = io.run(shared, outside, &mut call, callers);
         while let End::TimedOut = end {
             io.names.hurry();

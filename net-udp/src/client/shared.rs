@@ -90,7 +90,7 @@ impl Shared {
         let why = ClientError::Thread(why);
         let (closers, effects) = self.monitor.enter(outside, "do without a thread", |state| {
             // A thread may have parked meanwhile, because it expected the new one to be the
-            // watcher. Wake it, but do not try to start another thread.
+            // dispatcher. Wake it, but do not try to start another thread.
             let may_summon = !state.workers.parked.is_empty();
             (state.on_spawn_failure(&why), state.take_effects(may_summon))
         });

@@ -10,8 +10,9 @@
 //! | too little | adds data | `NoRoom` |
 //!
 //! A duplicate of the request may arrive just after the room has returned, so the leader keeps
-//! refusing that command for a while after each refusal. A duplicate can be delayed for even longer,
-//! so a client may take `NoRoom` to mean "did not run" only if all its attempts were answered.
+//! refusing that command for a while after each refusal. A duplicate can be delayed for even
+//! longer, so a client may take `NoRoom` to mean "did not run" only if all its attempts were
+//! answered.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;

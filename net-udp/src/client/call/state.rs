@@ -62,8 +62,6 @@ pub(crate) struct ClientState {
     pub(crate) recipients: Vec<NodeId>,
     /// Whether a copy of that request may still run, whatever its final reply said.
     pub(crate) has_stray_attempt: bool,
-    /// Whether `Busy` ends the current request.
-    pub(crate) ends_if_busy: bool,
     pub(crate) random: Rng,
     pub(crate) binding: Binding,
     pub(crate) servers: Servers,
@@ -172,7 +170,6 @@ impl ClientState {
             attempts: 0,
             recipients: Vec::new(),
             has_stray_attempt: false,
-            ends_if_busy: false,
             random: for_calls,
             binding: Binding::new(),
             servers,

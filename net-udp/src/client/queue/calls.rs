@@ -52,8 +52,9 @@ pub(crate) struct UserCall {
     pub(crate) id: u64,
     pub(crate) kind: Kind,
     pub(crate) payload: Bytes,
-    /// Whether the payload or the result is too large for a batch, or the command lacks disk space.
-    pub(crate) is_large: bool,
+    /// Whether the call takes a lane for large calls. Its payload or its result is too large for a
+    /// batch, or it is an inquiry or a command that waits for disk space.
+    pub(crate) travels_alone: bool,
     pub(crate) timeout: Duration,
     pub(super) begun: Time,
     /// `Time::NEVER` while the call is queued and detached.
@@ -87,7 +88,7 @@ impl UserCall {
         let call = UserCall {
             id: 0,
             kind,
-            is_large: payload.len() > MAX_BATCHED_CALL,
+            travels_alone: payload.len() > MAX_BATCHED_CALL,
             payload,
             timeout,
             begun: Time::ZERO,
@@ -125,7 +126,7 @@ impl UserCall {
             self.was_busy,
             self.is_inquiry,
         ) = Default::default();
-        self.is_large = self.payload.len() > MAX_BATCHED_CALL;
+        self.travels_alone = self.payload.len() > MAX_BATCHED_CALL;
     }
 
     pub(crate) fn watching(&self) -> &Watching {

@@ -1,5 +1,5 @@
-//! Lists the commands of each batch in flight, so that one can be *given up* without the help of the
-//! thread that sends it. That thread may be blocked on its socket for as long as a second.
+//! Lists the commands of each batch in flight, so that one can be *given up* without the help of
+//! the thread that sends it. That thread may be blocked on its socket for as long as a second.
 
 use super::ClientLockState;
 use super::calls::{Number, UserCall};

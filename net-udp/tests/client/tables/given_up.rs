@@ -1,5 +1,5 @@
-//! Commands whose futures are dropped. [`World::audit`] checks that none of them runs after a command
-//! that began after the drop.
+//! Commands whose futures are dropped. [`World::audit`] checks that none of them runs after a
+//! command that began after the drop.
 
 use std::time::Duration;
 

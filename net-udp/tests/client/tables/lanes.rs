@@ -276,3 +276,18 @@ fn a_call_with_a_short_timeout_overtakes_an_import() {
         assert!(!world.appends(&import).contains(&0));
     }
 }
+
+#[test]
+fn idle_sockets_retire() {
+    let mut world = World::warm();
+    (1..=3).for_each(|host| world.site().node(host).work = ms(500));
+    let mut opened_after = |pause| {
+        world.run_for(pause);
+        let before = world.site().sockets.len();
+        let calls = start_apart(&mut world, READ, 10);
+        world.expect_answers(&calls);
+        world.site().sockets.len() - before
+    };
+    opened_after(ms(0));
+    assert_eq!([ms(1000), ms(10_000)].map(opened_after), [0, 6]);
+}

@@ -1,5 +1,5 @@
 //! Runs concurrent calls of one client in virtual time, and checks what the client promises for
-//! every call. The test's thread does the work of the client's watcher and of an async executor.
+//! every call. The test's thread does the work of the client's dispatcher and of an async executor.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;

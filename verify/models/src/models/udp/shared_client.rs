@@ -7,6 +7,7 @@
 //! Races of three or more busy threads have too many interleavings for the default run, so their
 //! searches are [`bounded`].
 
+mod futures;
 mod node;
 mod program;
 mod system;
@@ -19,6 +20,7 @@ use std::task::{Context, Poll, Waker};
 use biglock::Time;
 use biglock_udp::{Client, ClientConfig, ClientError};
 
+use self::futures::{detach, dropped_future, dropped_late};
 use self::node::Node;
 use self::program::{
     BATCH, IN_DOUBT, NO_THREAD, NOT_SENT, Past, Program, REFUSED, RESENT, STARVED, STRANGER, Scope,
@@ -41,14 +43,14 @@ pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "shared-client-callers",
         property: "two blocking calls each get their own reply, whichever thread sends them",
-        goals: &[CHECKED, WATCHER_SLEEPS, TWO_LANES, OPENS_SESSION],
+        goals: &[CHECKED, DISPATCHER_SLEEPS, TWO_LANES, OPENS_SESSION],
         body: |world| callers(world, &["blocking", "read"], Scope::Calls),
         ..SHARED
     },
     Model {
         name: "shared-client-future",
         property: "a future and a blocking call each get their own reply",
-        goals: &[CHECKED, WATCHER_SLEEPS, OPENS_SESSION],
+        goals: &[CHECKED, DISPATCHER_SLEEPS, OPENS_SESSION],
         body: |world| callers(bounded(world), &["async"], Scope::Exit),
         ..SHARED
     },
@@ -158,14 +160,14 @@ pub(crate) const MODELS: &[Model] = &[
         name: "shared-client-last-clone",
         property: "after the last clone is dropped, a future finishes and the session is closed",
         threads: 1,
-        goals: &[CHECKED, WATCHER_SLEEPS],
+        goals: &[CHECKED, DISPATCHER_SLEEPS],
         body: |world| last_clone(world, false),
         ..SHARED
     },
     Model {
         name: "shared-client-last-clones",
         property: "the session is closed after both calls, whichever caller drops the last clone",
-        goals: &[CHECKED, WATCHER_SLEEPS],
+        goals: &[CHECKED, DISPATCHER_SLEEPS],
         body: |world| last_clone(bounded(world), true),
         ..SHARED
     },
@@ -199,6 +201,13 @@ pub(crate) const MODELS: &[Model] = &[
         ..SHARED
     },
     Model {
+        name: "shared-client-retire",
+        property: "a call is sent although it races with the exit of the idle dispatcher",
+        goals: &[CHECKED],
+        body: |world| retire(bounded(world)),
+        ..SHARED
+    },
+    Model {
         name: "shared-client-panic",
         property: "a panic during a call closes the client, and all of its threads exit",
         goals: &[CHECKED, REFUSED],
@@ -207,7 +216,7 @@ pub(crate) const MODELS: &[Model] = &[
     },
 ];
 
-const WATCHER_SLEEPS: &str = "a batch or a deadline";
+const DISPATCHER_SLEEPS: &str = "a batch or a deadline";
 const OPENS_SESSION: &str = "a call opens the session";
 const FENCED: &str = "a command times out while an earlier one is pending";
 const GIVES_UP: &str = "a batch continues after one of its calls has timed out";
@@ -325,72 +334,6 @@ fn batch_deadline(world: &World) {
             program.world.reached(GIVES_UP);
         }
     });
-}
-
-fn dropped_future(world: &World, has_rival: bool) {
-    let (program, client) = Program::new(world, Past::AsyncCall, 2);
-    if has_rival {
-        program.caller(&client, "caller", blocking(1));
-    }
-    program.caller(&client, "task", move |program, client| {
-        program.give_up(program.start(&client, 2));
-    });
-    program.finally(client, Scope::Exit, move |program| {
-        let goal = if program.has_run(2) {
-            ALREADY_SENT
-        } else {
-            CANCELLED
-        };
-        program.world.reached(goal);
-        assert_session_closed(program);
-    });
-}
-
-/// The future of command 2 is dropped, and its request reaches the node only after command 3.
-/// Command 1 may share its batch, or be pending on another lane.
-fn dropped_late(world: &World) {
-    let past = world.choose([Past::AsyncCall, Past::Nothing]);
-    let (program, client) = Program::new(world, past, 2);
-    program.system.network().fault = Some((2, Fault::HeldUntil(3)));
-    program.caller(&client, "caller", blocking(1));
-    program.caller(&client, "task", |program, client| {
-        program.give_up(program.start(&client, 2));
-        if program.system.network().sent.contains(&2) && !program.has_run(2) {
-            program.world.reached(DROPPED_IN_FLIGHT);
-        }
-        program.call(&client, 3);
-    });
-    program.finally(client, Scope::Exit, assert_session_closed);
-}
-
-/// The first `close` races with `detach`. The second one follows it, and so must know the outcome.
-fn detach(world: &World) {
-    let (program, client) = Program::new(world, Past::BlockingCall, 2);
-    let close = |program: &Program, client: &Client| match client.close() {
-        Ok(()) => true,
-        Err(ClientError::DetachedFailed {
-            count: 1,
-            may_have_run: false,
-            ..
-        }) => {
-            assert!(!program.has_run(1), "close denies a command that has run");
-            false
-        }
-        Err(error) => panic!("close fails without a cause: {error}"),
-    };
-    program.caller(&client, "closer", move |program, client| {
-        close(program, &client);
-    });
-    program.caller(&client, "task", move |program, client| {
-        program.detach(&client, 1);
-        if close(program, &client) {
-            assert!(program.has_run(1), "close hides a lost command");
-            program.world.reached(OTHER_CALL_RUNS);
-        } else {
-            program.world.reached(REFUSED);
-        }
-    });
-    program.finally(client, Scope::Exit, assert_session_closed);
 }
 
 /// Closes the client, and checks that its session has ended.
@@ -572,6 +515,17 @@ fn no_thread(world: &World) {
             program.world.reached(DOES_WITHOUT);
         }
     });
+}
+
+fn retire(world: &World) {
+    let (program, client) = Program::new(world, Past::AsyncCall, 2);
+    program.caller(&client, "time", |program, _client| {
+        program.pass(Time::from_millis(5000))
+    });
+    program.caller(&client, "task", |program, client| {
+        program.finish(program.start(&client, 1))
+    });
+    program.finally(client, Scope::Exit, assert_session_closed);
 }
 
 fn panic(world: &World) {

@@ -39,7 +39,7 @@ pub(super) enum Past {
     Nothing,
     /// It has a session, but no thread.
     BlockingCall,
-    /// It has a session and a sleeping watcher.
+    /// It has a session and a sleeping dispatcher.
     AsyncCall,
 }
 
