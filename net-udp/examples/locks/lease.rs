@@ -12,6 +12,9 @@ use crate::service::{Locks, Owner, Request, Status, Token};
 /// `(SLEW - 1) / (SLEW + 1)` of the TTL before the lease ends.
 const SLEW: u32 = 12;
 
+/// The longest timeout of a renewal. Above the client's default, it would queue behind later calls.
+const MAX_RENEWAL: Duration = Duration::from_secs(10);
+
 const EXPIRED: &str = "the lease has expired: acquire the lock again";
 
 /// A lock that has been granted. Dropping it releases the lock.
@@ -82,7 +85,7 @@ impl Lease {
             return Err(EXPIRED.into());
         }
         // The short timeout also lets the request overtake bulk work on the same client.
-        let hasty = place.client.with_timeout(remaining);
+        let hasty = place.client.with_timeout(remaining.min(MAX_RENEWAL));
         match place.extend(&hasty, &Request::Renew(place.owner)).await? {
             Status::Held(_) if !place.remaining().is_zero() => Ok(()),
             _ => Err(EXPIRED.into()),

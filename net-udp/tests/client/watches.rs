@@ -264,13 +264,21 @@ fn a_watch_keeps_its_progress_if_each_future_is_dropped_after_one_poll() {
         scene.client.watch("a"),
     );
     let context = &mut Context::from_waker(Waker::noop());
+    // On a busy machine, a reply can be too old to resume, so allow for several reads.
+    let mut next = |timeout| {
+        (0..100).find_map(|_| match pin!(watch.next_async(timeout)).poll(context) {
+            Poll::Ready(next) => Some(next.unwrap()),
+            Poll::Pending => {
+                threads.take_job().unwrap().run();
+                None
+            }
+        })
+    };
     for value in ["1", "2"] {
         scene.put("a", value);
-        assert!(pin!(watch.next_async(SECOND)).poll(context).is_pending());
-        threads.take_job().unwrap().run();
-        let next = pin!(watch.next_async(SECOND)).poll(context);
-        assert!(matches!(next, Poll::Ready(Ok(Some(Some(it)))) if it == value));
+        assert_eq!(next(SECOND), Some(Some(Some(value.into()))));
     }
+    assert_eq!(next(Duration::ZERO), Some(None), "the wait ends");
 }
 
 #[test]

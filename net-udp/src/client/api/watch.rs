@@ -17,6 +17,10 @@ use crate::codec::{AnswerDigest, QueryId};
 /// that computes each timeout from one deadline.
 const TOLERANCE: Duration = Duration::from_millis(50);
 
+/// A future resumes the call of a dropped one only if that one began at most this long ago.
+/// Otherwise, the call's result could have been waiting for any length of time.
+const MAX_RESUMED_AGE: Duration = Duration::from_secs(1);
+
 /// Follows the answer to a query. Create it with the method `watch` of a [`Client`], a
 /// [`KvClient`](crate::KvClient) or a [`TypedClient`](crate::TypedClient).
 ///
@@ -34,7 +38,7 @@ const TOLERANCE: Duration = Duration::from_millis(50);
 ///
 /// **Every answer is linearizable,** like that of a read. A watch skips intermediate answers, so it
 /// can miss a change that is undone. If you must notice every change, put a revision number into
-/// the answer.
+/// the answer. After a [dropped future](Watch::next_async), the read may have begun before the call.
 ///
 /// While `next` waits, the client repeats the query once a second, and whenever the node reports a
 /// change. An unchanged answer is not transferred again. A failover or a lost datagram therefore
@@ -67,6 +71,8 @@ pub struct Watch<T, E = ClientError> {
     is_undecodable: bool,
     /// The call of a dropped future, and when its wait ends.
     pending: Option<(CallFuture, Time)>,
+    /// When the latest future was first polled.
+    last_begun: Time,
 }
 
 impl<T, E: From<ClientError>> Watch<T, E> {
@@ -82,6 +88,7 @@ impl<T, E: From<ClientError>> Watch<T, E> {
             known: None,
             is_undecodable: false,
             pending: None,
+            last_begun: Time::ZERO,
         }
     }
 
@@ -106,8 +113,8 @@ impl<T, E: From<ClientError>> Watch<T, E> {
     /// the future is first polled.
     ///
     /// Dropping the future loses neither a change nor its progress, so it suits a `select!` loop.
-    /// The next future continues the same read, so its answer can be as old as the first poll of
-    /// the dropped future.
+    /// The next future continues the same read, so its answer may have arrived up to a second
+    /// before that future was first polled.
     ///
     /// # Errors
     /// See [`next`](Watch::next).
@@ -116,10 +123,13 @@ impl<T, E: From<ClientError>> Watch<T, E> {
     }
 
     async fn find_change(&mut self, mode: Mode, timeout: Duration) -> Result<Option<T>, E> {
-        let until = self.client.shared().system.clock.now() + timeout;
-        self.pending.take_if(|(_, end)| *end > until + TOLERANCE);
+        let now = self.client.shared().system.clock.now();
+        let until = now + timeout;
+        let is_stale = now.since(std::mem::replace(&mut self.last_begun, now)) > MAX_RESUMED_AGE;
+        (self.pending).take_if(|(_, end)| is_stale || *end > until + TOLERANCE);
         loop {
-            let is_resumed = self.pending.is_some();
+            let ends_early =
+                (self.pending.as_ref()).is_some_and(|(_, end)| *end + TOLERANCE < until);
             let (call, _) = match self.pending.take() {
                 Some(pending) => self.pending.insert(pending),
                 None => self.pending.insert(self.start(mode, until)?),
@@ -128,7 +138,7 @@ impl<T, E: From<ClientError>> Watch<T, E> {
             self.pending = None;
             let answer = answer?;
             let is_unchanged = self.known.as_ref().is_some_and(|it| it.answer == answer);
-            if is_unchanged && is_resumed {
+            if is_unchanged && ends_early {
                 // That was the end of an earlier wait.
                 continue;
             }

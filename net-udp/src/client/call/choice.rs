@@ -38,6 +38,10 @@ impl Choice {
         self.poll.due()
     }
 
+    pub(super) fn has_answer(&self) -> bool {
+        self.poll.has_answer()
+    }
+
     pub(super) fn on_closed(&mut self, address: SocketAddr) {
         self.poll.on_closed(address);
     }

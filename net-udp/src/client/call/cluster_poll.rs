@@ -96,6 +96,10 @@ impl ClusterPoll {
         self.answered.insert(address);
     }
 
+    pub(crate) fn has_answer(&self) -> bool {
+        !self.votes.is_empty()
+    }
+
     pub(crate) fn on_closed(&mut self, address: SocketAddr) {
         self.closed.insert(address);
     }

@@ -47,7 +47,9 @@ impl Io {
         callers: &dyn Callers,
     ) -> End {
         loop {
-            if callers.have_given_up() {
+            // Without a majority, the choice of the cluster takes a while. If it ended with each
+            // call, a client whose callers give up sooner could never connect.
+            if callers.have_given_up() && !call.is_about_to_choose() {
                 return End::GivenUp;
             }
             if call.is_choosing() {

@@ -1,12 +1,14 @@
 //! Commands whose futures are dropped. [`World::audit`] checks that none of them runs after a
 //! command that began after the drop.
 
+use std::pin::pin;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use super::ms;
-use super::network::REMOTE;
-use super::node::State;
-use super::world::{COMMAND, TIMEOUT, World};
+use super::network::{REMOTE, listing};
+use super::node::{Node, State};
+use super::world::{COMMAND, READ, TIMEOUT, World};
 
 const ROUND_TRIP: Duration = ms(20);
 
@@ -129,4 +131,39 @@ fn dropping_one_command_in_a_hundred_at_most_doubles_the_p99_of_the_others() {
     };
     let (usual, with_drops) = (p99(false), p99(true));
     assert!(with_drops <= 2 * usual, "{usual:?}, {with_drops:?}");
+}
+
+/// One of the two listed servers is silent, so the choice of the cluster takes 300 ms.
+#[test]
+fn a_new_client_connects_although_its_callers_give_up_during_the_choice() {
+    let nodes = Node::cluster_with_senders(&[1, 2, 3]);
+    let mut world = World::new(nodes, listing(&[1, 2], TIMEOUT), 1);
+    world.site().node(2).state = State::Silent;
+    let is_answered = |_| {
+        let call = world.start(COMMAND);
+        world.run_for(ms(100));
+        let is_answered = matches!(world.calls[call].result, Some(Ok(_)));
+        world.give_up(call);
+        is_answered
+    };
+    assert!((0..10).any(is_answered));
+    world.audit().unwrap();
+}
+
+#[test]
+fn a_watch_returns_the_answer_for_a_dropped_future_only_while_it_is_recent() {
+    for (pause, is_resumed) in [(ms(500), true), (ms(1500), false)] {
+        let mut world = distant();
+        let read = world.start(READ);
+        world.error(read);
+        let mut watch = world.client.as_ref().unwrap().watch(READ.payload(read));
+        let mut is_ready = || {
+            let next = pin!(watch.next_async(TIMEOUT));
+            next.poll(&mut Context::from_waker(Waker::noop()))
+                .is_ready()
+        };
+        assert!(!is_ready());
+        world.run_for(pause);
+        assert_eq!(is_ready(), is_resumed);
+    }
 }
