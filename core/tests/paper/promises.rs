@@ -115,11 +115,15 @@ fn an_evicted_session_tells_what_became_of_its_commands_until_it_is_forgotten() 
     };
     for end in ["close", "expiry", "later evictions"] {
         let mut sessions = Sessions::default();
-        let mut handle =
-            |index, time, request| sessions.handle(index, time, &request, |_| reply.clone());
+        let mut handle = |index, time, request| {
+            let is_small = matches!(request, SessionRequest::Call { sequence: 5, .. });
+            let length = if is_small { 1 } else { reply.len() };
+            sessions.handle(index, time, &request, |_| reply.slice(..length))
+        };
         let now = Time::ZERO;
         for session in 1..=if end == "later evictions" { 4 } else { 1 } {
             handle(session, now, SessionRequest::Open { patience });
+            handle(9, now, call(session, 5, 2));
             handle(9, now, call(session, 2, 2));
             handle(9, now, call(session, 4, 2));
             assert_eq!(handle(9, now, call(session, 3, 2)), SessionReply::Expired);
@@ -127,7 +131,13 @@ fn an_evicted_session_tells_what_became_of_its_commands_until_it_is_forgotten() 
             assert_eq!(handle(9, now, call(session, 3, 4)), SessionReply::Closed);
             assert!(handle(9, now, call(session, 4, 5)) == SessionReply::Done(reply.clone()));
         }
-        if end == "close" {
+        if end == "later evictions" {
+            assert_eq!(handle(9, now, call(1, 4, 5)), SessionReply::Forgotten);
+            assert_eq!(handle(9, now, call(1, 3, 4)), SessionReply::Closed);
+            let small = SessionReply::Done(reply.slice(..1));
+            assert_eq!(handle(9, now, call(1, 5, 6)), small);
+        }
+        if end != "expiry" {
             handle(9, now, SessionRequest::Close { session: 1 });
         }
         let later = now + patience * if end == "expiry" { 2 } else { 0 };

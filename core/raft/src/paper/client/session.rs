@@ -80,7 +80,8 @@ pub enum SessionReply {
     /// The session does not exist. It has expired or was closed. It is unknown whether the command
     /// ran before that.
     Expired,
-    /// The command ran, but its reply was dropped because the client had acknowledged it.
+    /// The command ran, but its reply was dropped because the client had acknowledged it, or
+    /// after an eviction.
     Forgotten,
     /// The session is closed. As the reply to a call with `seen > sequence`, it also means that the
     /// command has never run.

@@ -181,6 +181,17 @@ impl Session {
         less
     }
 
+    /// Empties the replies that are longer than `limit`. Returns their sequence numbers, in order.
+    pub(crate) fn empty_replies_above(&mut self, limit: usize) -> Vec<u64> {
+        let large = self.replies.iter().filter(|(_, reply)| reply.len() > limit);
+        let large = Vec::from_iter(large.map(|(&sequence, _)| sequence));
+        for &sequence in &large {
+            let former = self.replies.insert(sequence, Bytes::new());
+            self.bytes.0 -= former.map_or(0, |reply| reply.len() as u64);
+        }
+        large
+    }
+
     fn by_size(&self, id: u64) -> (Reverse<u64>, Time, u64) {
         (Reverse(self.bytes.0), self.last_used, id)
     }
