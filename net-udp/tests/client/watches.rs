@@ -269,7 +269,8 @@ fn a_watch_keeps_its_progress_if_each_future_is_dropped_after_one_poll() {
         (0..100).find_map(|_| match pin!(watch.next_async(timeout)).poll(context) {
             Poll::Ready(next) => Some(next.unwrap()),
             Poll::Pending => {
-                threads.take_job().unwrap().run();
+                // The end of a wait needs no job.
+                threads.take_job().into_iter().for_each(|job| job.run());
                 None
             }
         })

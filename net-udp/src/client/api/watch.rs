@@ -123,6 +123,7 @@ impl<T, E: From<ClientError>> Watch<T, E> {
     }
 
     async fn find_change(&mut self, mode: Mode, timeout: Duration) -> Result<Option<T>, E> {
+        self.client.shared().check_process()?;
         let now = self.client.shared().system.clock.now();
         let until = now + timeout;
         let is_stale = now.since(std::mem::replace(&mut self.last_begun, now)) > MAX_RESUMED_AGE;

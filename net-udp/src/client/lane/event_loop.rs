@@ -50,7 +50,7 @@ impl Io {
             // Without a majority, the choice of the cluster takes a while. If it ended with each
             // call, a client whose callers give up sooner could never connect.
             if callers.have_given_up() && !call.is_about_to_choose() {
-                return End::GivenUp;
+                return self.await_last_reply(call);
             }
             if call.is_choosing() {
                 (self.names).look_up(shared, outside, call.servers(), Duration::ZERO);
@@ -78,6 +78,21 @@ impl Io {
                 }
             }
         }
+    }
+
+    /// Ends a request that nobody awaits. Later commands may be waiting until its commands can no
+    /// longer run, and the reply is the quickest proof of that. So this still listens while the
+    /// reply is due, but sends no further attempt or fragment.
+    fn await_last_reply(&mut self, call: &mut Call<'_>) -> End {
+        while let Some(wait) = call.wait_for_last_reply(self.now()) {
+            if let Some(burst) = self.receive(call, wait.max(SHORTEST_WAIT))
+                && let Some(outcome) = call.on_burst(self.now(), burst)
+            {
+                return End::Answered(outcome);
+            }
+            self.socket.flush(call.outbox());
+        }
+        End::GivenUp
     }
 
     /// Waits for a datagram. If it belongs to a fragmented message, also reads the datagrams that

@@ -57,6 +57,8 @@ pub(crate) struct UserCall {
     pub(crate) travels_alone: bool,
     pub(crate) timeout: Duration,
     pub(super) begun: Time,
+    /// The call's [place](Place) in the queue, while it has no number.
+    pub(super) due: Time,
     /// `Time::NEVER` while the call is queued and detached.
     pub(crate) deadline: Time,
     /// Whether the call was detached at its start. Nobody could retry it, so the time in the queue
@@ -92,6 +94,7 @@ impl UserCall {
             payload,
             timeout,
             begun: Time::ZERO,
+            due: Time::ZERO,
             deadline: Time::ZERO,
             is_detached: false,
             number: None,
@@ -173,7 +176,7 @@ impl UserCall {
     pub(super) fn place(&self) -> Place {
         match self.number {
             Some(_) => (None, self.id),
-            None => (Some(self.due()), self.id),
+            None => (Some(self.due), self.id),
         }
     }
 
@@ -182,20 +185,11 @@ impl UserCall {
     pub(super) fn overtakes(&self, other: &UserCall) -> bool {
         self.id > other.id && self.timeout < other.timeout / 2
     }
-
-    /// When the timeout would end, even if the call is detached. The polls of watches take turns
-    /// instead.
-    fn due(&self) -> Time {
-        match self.kind {
-            Kind::Watch => Time::ZERO,
-            Kind::Command | Kind::Read => self.begun + self.timeout,
-        }
-    }
 }
 
 /// A position in the queue. Commands that already have a number come first, because other commands
 /// may have to wait for their results. The other calls are ordered by the time at which they are
-/// [due](UserCall::due), so one with a short timeout overtakes bulk work.
+/// [due](Calls::due), so one with a short timeout overtakes bulk work.
 pub(crate) type Place = (Option<Time>, u64);
 
 #[derive(Default)]
@@ -225,6 +219,21 @@ impl Calls {
 
     pub(super) fn next_deadline(&self) -> Time {
         self.deadlines.first().map_or(Time::NEVER, |(at, _)| *at)
+    }
+
+    /// When a new call is due. That is normally the end of its timeout, even if it is detached. The
+    /// polls of watches take turns instead.
+    ///
+    /// Detached calls never expire in the queue, so a long import can be overdue by any amount. A
+    /// call that is far more urgent therefore counts its timeout from the start of the first one.
+    pub(super) fn due(&self, call: &UserCall) -> Time {
+        if call.kind == Kind::Watch {
+            return Time::ZERO;
+        }
+        let first_detached = (self.deadlines.range((Time::NEVER, (None, 0))..).next())
+            .map(|(_, place)| &self.by_place[place]);
+        let overtaken = first_detached.filter(|it| it.is_detached && call.overtakes(it));
+        overtaken.map_or(call.begun, |it| it.begun) + call.timeout
     }
 
     pub(super) fn insert(&mut self, call: UserCall) {

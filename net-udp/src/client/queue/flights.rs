@@ -41,7 +41,7 @@ impl ClientLockState {
             };
             flight.given_up.push(id);
             if let (_, Some(number)) = flight.awaited.swap_remove(position) {
-                self.session.on_failure(number);
+                self.session.on_failure(number, self.next_id);
             }
             if let Some(lowest) = flight.lowest.take_if(|_| flight.awaited.is_empty()) {
                 self.session.release(lowest);

@@ -102,6 +102,44 @@ fn after_a_drop_later_commands_do_not_wait_for_an_upload() {
     }
 }
 
+/// The dropped command has left in full, and acks arrive before its reply does.
+#[test]
+fn the_reply_to_a_dropped_large_command_frees_the_later_ones() {
+    for wait in (10..120).step_by(10) {
+        let mut world = distant();
+        world.site().node(REMOTE[0]).work = ms(10);
+        world.site().set_byte_time(Duration::from_nanos(200));
+        let upload = world.start(COMMAND.sized(4 << 20, 0));
+        world.run_for(ms(1));
+        let dropped = world.start(COMMAND.sized(20_000, 0));
+        world.run_for(ms(wait));
+        world.give_up(dropped);
+        let later = world.start(COMMAND);
+        world.expect_answers(&[later]);
+        let latency = world.latency(later);
+        assert!(world.calls[upload].result.is_none(), "{wait}: {latency:?}");
+    }
+}
+
+/// The first command is never answered, so `seen` cannot pass the dropped one.
+#[test]
+fn a_command_that_began_before_a_drop_does_not_wait() {
+    let mut world = distant();
+    let [_, dropped] = [(); 2].map(|()| {
+        let call = world.start(COMMAND);
+        world.site().detains.insert(call);
+        world.run_for(ms(15));
+        call
+    });
+    let concurrent = world.start(COMMAND);
+    world.give_up(dropped);
+    let later = world.start(COMMAND);
+    world.run_for(5 * ROUND_TRIP);
+    assert_eq!(world.appends(&[concurrent, later]), [1, 0]);
+    world.site().release();
+    world.finish();
+}
+
 #[test]
 fn dropping_one_command_in_a_hundred_at_most_doubles_the_p99_of_the_others() {
     let p99 = |drops: bool| {

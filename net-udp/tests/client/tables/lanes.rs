@@ -254,10 +254,11 @@ fn after_a_fork_every_call_fails_and_the_session_stays_open() {
     assert_eq!(world.site().store().sessions.len(), 1);
 }
 
-/// The import takes about seven seconds on a link of 10 Mbit/s.
+/// The link has 10 Mbit/s. The awaited import takes about seven seconds, and the detached one takes
+/// about twice its timeout.
 #[test]
 fn a_call_with_a_short_timeout_overtakes_an_import() {
-    for is_detached in [false, true] {
+    for (is_detached, commands, urgent_calls) in [(false, 800, 3), (true, 2400, 10)] {
         let mut world = World::with_hosts(REMOTE, 1).warmed();
         world.site().set_byte_time(Duration::from_nanos(800));
         let start = if is_detached {
@@ -265,8 +266,9 @@ fn a_call_with_a_short_timeout_overtakes_an_import() {
         } else {
             World::start
         };
-        let import = Vec::from_iter((0..800).map(|_| start(&mut world, COMMAND.sized(10_000, 0))));
-        for _ in 0..3 {
+        let import =
+            Vec::from_iter((0..commands).map(|_| start(&mut world, COMMAND.sized(10_000, 0))));
+        for _ in 0..urgent_calls {
             world.run_for(ms(1000));
             let urgent = world.start(COMMAND.within(ms(1500)));
             world.expect_answers(&[urgent]);
