@@ -30,6 +30,9 @@ const DISTANT: Duration = Duration::from_millis(5);
 /// The bytes of calls or results that fit into one datagram, besides its headers and its MAC.
 const DATAGRAM_ROOM: usize = SAFE_DATAGRAM - 128;
 
+/// The size of a batch until the first reply shows the latency and the size of the results.
+const FIRST_BATCH_CALLS: usize = 4;
+
 /// The bounds of the window, which is the number of small calls that may be in flight.
 const MIN_WINDOW: usize = 32;
 const MAX_WINDOW: usize = 16_384;
@@ -82,8 +85,10 @@ impl Pace {
     /// The maximum number of calls in the next batch. `calls` counts those in flight and in the
     /// queue, and `call_size` is the mean size of the queued ones.
     pub(super) fn batch_limit(&self, calls: usize, call_size: usize) -> usize {
-        if self.fastest.is_none_or(|(_, latency)| latency < DISTANT) {
-            return self.batch_limit;
+        match self.fastest {
+            None => return FIRST_BATCH_CALLS,
+            Some((_, latency)) if latency < DISTANT => return self.batch_limit,
+            Some(_) => {}
         }
         let in_datagram = DATAGRAM_ROOM / call_size.max(self.result_size);
         let per_lane = calls.min(self.window).div_ceil(MAX_LANES_PER_LINE);
