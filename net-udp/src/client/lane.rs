@@ -21,14 +21,14 @@ use std::time::Duration;
 use biglock::{NodeId, Outside, Time};
 use fastrand::Rng;
 
-use super::call::search::Target;
-use super::call::state::ClientState;
-use super::call::timers::Timers;
-use super::call::{Call, End};
 use super::cluster::Knowledge;
 use super::cluster::servers::Servers;
 use super::config::ClientConfig;
 use super::error::{ClientError, LastResponse};
+use super::exchange::search::Target;
+use super::exchange::state::ClientState;
+use super::exchange::timers::Timers;
+use super::exchange::{End, Exchange, Limits};
 use super::queue::lanes::Loan;
 use super::shared::Shared;
 use crate::authentication::Tickets;
@@ -137,9 +137,14 @@ impl Lane {
         callers: &mut dyn Callers,
     ) -> Result<Outcome, ClientError> {
         let until = callers.deadline();
-        (self.state.timeout, self.state.attempts) = (callers.timeout(), 0);
+        let limits = Limits {
+            timeout: callers.timeout(),
+            until,
+            ends_if_busy: callers.resend_if_busy(),
+        };
+        self.state.attempts = 0;
         if until <= self.now() {
-            return Err(self.state.timed_out(LastResponse::NotSent, false));
+            return Err(limits.timed_out(LastResponse::NotSent, false));
         }
         let Lane { state, io, .. } = self;
         let servers = &mut state.servers;
@@ -152,21 +157,20 @@ impl Lane {
         state.choose_first_node(target, known);
         let request = state.next_request(ask);
         let writes = request.writes();
-        let mut call = Call::new(io.now(), state, request, target, until);
-        call.ends_if_busy = callers.resend_if_busy();
-        let mut end = io.run(shared, outside, &mut call, callers);
+        let mut exchange = Exchange::new(io.now(), state, request, target, limits);
+        let mut end = io.run(shared, outside, &mut exchange, callers);
         while let End::TimedOut = end {
             io.names.hurry();
             // A command that fails unsent must stay unsent, so its request cannot continue.
-            if !call.has_been_sent()
-                || !callers.continue_after(shared, outside, &call.timeout_error())
+            if !exchange.has_been_sent()
+                || !callers.continue_after(shared, outside, &exchange.timeout_error())
             {
                 break;
             }
-            call.extend(callers.deadline());
-            end = io.run(shared, outside, &mut call, callers);
+            exchange.extend(callers.deadline());
+            end = io.run(shared, outside, &mut exchange, callers);
         }
-        let result = call.finish(io.now(), end);
+        let result = exchange.finish(io.now(), end);
         io.socket.flush(&mut state.outbox);
         // A request for one particular node must not draw the other requests to that node.
         if target.only().is_some() && state.servers.knows(usual_node) {
@@ -175,7 +179,7 @@ impl Lane {
         match self.publish(shared, outside) {
             Some(stranger) => {
                 let heard = LastResponse::OtherCluster(stranger);
-                Err(self.state.timed_out(heard, writes))
+                Err(limits.timed_out(heard, writes))
             }
             None => result,
         }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use biglock::{NodeId, Outside, Position, Time};
 
 use super::handle::Client;
-use crate::client::call::search::Target;
 use crate::client::config::ClientConfig;
 use crate::client::error::ClientError;
+use crate::client::exchange::search::Target;
 use crate::client::lane::{Lane, OneCaller};
 use crate::client::queue::Phase;
 use crate::codec::{AnyAsk, MemberInfo, Outcome, Refused};

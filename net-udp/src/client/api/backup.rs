@@ -10,8 +10,8 @@ use bytes::{Buf, Bytes};
 
 use super::admin::Admin;
 use super::handle::Client;
-use crate::client::call::search::Target;
 use crate::client::error::{ClientError, LastResponse};
+use crate::client::exchange::search::Target;
 use crate::client::status_query::query_details_with_keys;
 use crate::codec::{AnyAsk, BackupReply, MAX_CHUNK, MAX_CONTENT, Outcome};
 use crate::random;

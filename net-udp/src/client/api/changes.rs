@@ -8,8 +8,8 @@ use biglock::{NodeId, Time};
 
 use super::admin::{Admin, MemberList};
 use super::handle::Client;
-use crate::client::call::search::Target;
 use crate::client::error::ClientError;
+use crate::client::exchange::search::Target;
 use crate::client::status_query::find_node;
 use crate::codec::{AnyAsk, Outcome, Refused};
 use crate::peers::NodeAddress;

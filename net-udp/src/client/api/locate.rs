@@ -3,8 +3,8 @@
 use biglock::{NodeId, Time};
 
 use super::admin::Admin;
-use crate::client::call::search::Target;
 use crate::client::error::ClientError;
+use crate::client::exchange::search::Target;
 use crate::codec::{AnyAsk, Outcome};
 use crate::round_trip::UNMEASURED;
 

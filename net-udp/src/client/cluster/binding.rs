@@ -2,8 +2,8 @@
 //! does no I/O.
 //!
 //! Requests and replies carry a *tag*, a short form of the cluster's identity. A new client first
-//! [chooses](crate::client::call::cluster_poll) among the clusters of its servers. It *binds* to
-//! a tag as soon as the chosen cluster shows a leader. From then on, other clusters refuse its
+//! [chooses](crate::client::exchange::cluster_poll) among the clusters of its servers. It *binds*
+//! to a tag as soon as the chosen cluster shows a leader. From then on, other clusters refuse its
 //! requests, for the rest of the client's life.
 
 use std::net::SocketAddr;
@@ -16,8 +16,8 @@ use crate::codec::{Outcome, Refused};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Binding {
     tag: ClusterTag,
-    /// Whether the chosen cluster has shown a leader. Until then, each call chooses again, because
-    /// a node without a leader may be left over from a cluster that was replaced.
+    /// Whether the chosen cluster has shown a leader. Until then, each request chooses again,
+    /// because a node without a leader may be left over from a cluster that was replaced.
     is_settled: bool,
 }
 
@@ -51,7 +51,7 @@ impl Binding {
         (self.is_settled && self.tag != ClusterTag::UNKNOWN).then_some(self.tag)
     }
 
-    /// Sets the cluster for the current call of a client that is not settled.
+    /// Sets the cluster for the current request of a client that is not settled.
     pub(crate) fn choose(&mut self, tag: ClusterTag) {
         self.tag = tag;
     }

@@ -3,8 +3,8 @@
 use biglock::{Outside, SessionReply, SessionRequest};
 
 use super::{Callers, Lane, OneCaller};
-use crate::client::call::search::Target;
 use crate::client::error::ClientError;
+use crate::client::exchange::search::Target;
 use crate::client::queue::closing::Closing;
 use crate::client::queue::session::OpenSession;
 use crate::client::shared::Shared;

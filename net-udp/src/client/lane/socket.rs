@@ -7,7 +7,7 @@ use std::time::Duration;
 use biglock::Clock;
 
 use crate::authentication::{self, Keys, Refused, Tickets};
-use crate::client::call::outbox::{Outbox, Transmit};
+use crate::client::exchange::outbox::{Outbox, Transmit};
 use crate::codec::{NO_NODE, STATUS_DATAGRAM};
 use crate::fragment::Packet;
 use crate::random;

@@ -1,5 +1,5 @@
 //! The client's receive buffer. With GRO, one read can return a batch of datagrams. The client
-//! handles them one at a time and a call may end mid-batch, so the remaining datagrams are kept
+//! handles them one at a time and a request may end mid-batch, so the remaining datagrams are kept
 //! here.
 
 use std::net::SocketAddr;

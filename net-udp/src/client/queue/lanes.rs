@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use biglock::Time;
 
-use crate::client::call::timers::Timers;
 use crate::client::cluster::Knowledge;
+use crate::client::exchange::timers::Timers;
 use crate::client::lane::Lane;
 
 /// Lanes beyond this number are closed when they become idle. Only administrative requests can

@@ -1,4 +1,4 @@
-//! The state that a lane keeps between calls, and the encoding of its requests. It does no I/O.
+//! The state that a lane keeps between requests, and the encoding of its requests. It does no I/O.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,7 +15,6 @@ use crate::client::cluster::Knowledge;
 use crate::client::cluster::binding::Binding;
 use crate::client::cluster::servers::Servers;
 use crate::client::config::ClientConfig;
-use crate::client::error::{ClientError, LastResponse};
 use crate::codec::cluster_tag::{self, ClusterTag};
 use crate::codec::{
     self, AnswerDigest, AnyAsk, BYTES_PER_CALL, ClientReply, ClientRequest, MAX_CONTENT, NO_NODE,
@@ -23,25 +22,25 @@ use crate::codec::{
 };
 use crate::fragment::Reassembler;
 
-/// How often a client refreshes its member list while it is making calls.
+/// How often a client refreshes its member list while it is making requests.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// When replies are slow, the member list is refreshed only about once per this many calls, but at
-/// least every `MAX_MEMBERS_INTERVAL`. Each refresh costs the cluster as much as a read.
-const CALLS_PER_LIST: u32 = 10;
+/// When replies are slow, the member list is refreshed only about once per this many requests, but
+/// at least every `MAX_MEMBERS_INTERVAL`. Each refresh costs the cluster as much as a read.
+const REQUESTS_PER_LIST: u32 = 10;
 const MAX_MEMBERS_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The request ID of background requests, such as member list refreshes. Calls are numbered from 1,
-/// so a reply to a background request is never mistaken for the reply to a call.
+/// The request ID of background requests, such as member list refreshes. Other requests are
+/// numbered from 1, so their replies are never confused.
 const BACKGROUND_XID: u64 = 0;
 
 /// The request number of a listener. It differs from `BACKGROUND_XID`, because a node would take
 /// the request for a duplicate while a member list refresh of the same lane is pending.
 const LISTEN_NUMBER: u32 = u32::MAX - 4;
 
-/// The highest request number of a call. It leaves a gap, because an overloaded node drops a
+/// The highest number of an ordinary request. It leaves a gap, because an overloaded node drops a
 /// request when the one with the next number arrives.
-const MAX_CALL_NUMBER: u32 = LISTEN_NUMBER - 2;
+const MAX_REQUEST_NUMBER: u32 = LISTEN_NUMBER - 2;
 
 /// The memory limit for partly reassembled replies, in bytes. It allows for several replies,
 /// because a node may fail partway through sending one.
@@ -49,8 +48,6 @@ const MAX_INCOMPLETE: usize = 4 * MAX_CONTENT;
 
 pub(crate) struct ClientState {
     pub(crate) config: ClientConfig,
-    /// The timeout of the current call.
-    pub(crate) timeout: Duration,
     /// The random number that identifies this lane to the nodes, which see it as a client.
     pub(crate) id: u64,
     /// The sequence number of the latest request. With the cluster tag, it forms the request ID.
@@ -65,16 +62,18 @@ pub(crate) struct ClientState {
     pub(crate) random: Rng,
     pub(crate) binding: Binding,
     pub(crate) servers: Servers,
-    /// The node that the next call tries first: usually the one that answered the previous call.
+    /// The node that the next request tries first: usually the one that answered the previous
+    /// request.
     pub(crate) first_node: NodeId,
     members_asked: Option<MembersAsked>,
     /// Whether the client has received a member list.
     pub(crate) has_members: bool,
-    /// The latency of the last answered call, up to the start of its reply. Zero if the request was
-    /// fragmented.
+    /// The latency of the last answered request, up to the start of its reply. Zero if the request
+    /// was fragmented.
     pub(crate) answer_time: Duration,
     pub(crate) timers: Timers,
-    /// Whether a retry timer or a call has timed out since the client last received a final reply.
+    /// Whether a retry timer or a request has timed out since the client last received a final
+    /// reply.
     pub(crate) is_overdue: bool,
     pub(crate) upload: Upload,
     pub(crate) reassembler: Reassembler,
@@ -161,16 +160,15 @@ impl ClientState {
         receive_buffer: usize,
         mut random: Rng,
     ) -> ClientState {
-        let (id, for_calls) = (cluster_tag::mark(random.u64(..)), random.fork());
+        let (id, for_requests) = (cluster_tag::mark(random.u64(..)), random.fork());
         let mut for_transfers = Rng::with_seed(random.u64(..));
         ClientState {
             id,
-            timeout: config.timeout,
             number: 0,
             attempts: 0,
             recipients: Vec::new(),
             has_stray_attempt: false,
-            random: for_calls,
+            random: for_requests,
             binding: Binding::new(),
             servers,
             first_node: NO_NODE,
@@ -197,8 +195,8 @@ impl ClientState {
         }
     }
 
-    /// Sets the node that the next call tries first to `known`, if the request is for that specific
-    /// node or the previous choice has no address. `known` must have an address.
+    /// Sets the node that the next request tries first to `known`, if the request is for that
+    /// specific node or the previous choice has no address. `known` must have an address.
     pub(crate) fn choose_first_node(&mut self, target: Target, known: NodeId) {
         if target.only().is_some() || !self.servers.knows(self.first_node) {
             self.first_node = known;
@@ -208,7 +206,7 @@ impl ClientState {
     /// Assigns the next request number to a new request, and encodes it. Cancels any unfinished
     /// upload of the previous request.
     pub(crate) fn next_request(&mut self, ask: AnyAsk) -> Request {
-        self.number = self.number % MAX_CALL_NUMBER + 1;
+        self.number = self.number % MAX_REQUEST_NUMBER + 1;
         self.upload.cancel();
         self.recipients.clear();
         self.encode(ask)
@@ -233,14 +231,6 @@ impl ClientState {
     /// The ID of the current request, which combines its sequence number and the cluster tag.
     pub(crate) fn xid(&self) -> u64 {
         self.binding.tag().write(self.number.into())
-    }
-
-    pub(crate) fn timed_out(&self, heard: LastResponse, may_have_run: bool) -> ClientError {
-        ClientError::TimedOut {
-            timeout: self.timeout,
-            heard,
-            may_have_run,
-        }
     }
 
     /// Queues one attempt of the request. For a fragmented request, this only starts the upload.
@@ -272,7 +262,7 @@ impl ClientState {
         (self.reassembler).send_acks(|to, ack| self.outbox.push_part(to, ack));
     }
 
-    /// Asks the node at `to` for its cluster's tag. The reply belongs to no call.
+    /// Asks the node at `to` for its cluster's tag. The reply belongs to no request.
     pub(crate) fn ask_for_tag(&mut self, to: SocketAddr) {
         let query = leader_query::request(self.id, ClusterTag::FOREIGN.write(BACKGROUND_XID));
         self.outbox.push_request(to, &query);
@@ -294,7 +284,7 @@ impl ClientState {
     }
 
     /// Whether the client has ever requested the member list, which it first does after its first
-    /// answered call.
+    /// answered request.
     pub(crate) fn has_asked_for_members(&self) -> bool {
         self.members_asked.is_some()
     }
@@ -319,6 +309,6 @@ impl ClientState {
         if !self.has_members {
             return MEMBERS_INTERVAL;
         }
-        (self.answer_time * CALLS_PER_LIST).clamp(MEMBERS_INTERVAL, MAX_MEMBERS_INTERVAL)
+        (self.answer_time * REQUESTS_PER_LIST).clamp(MEMBERS_INTERVAL, MAX_MEMBERS_INTERVAL)
     }
 }

@@ -30,7 +30,7 @@ impl Case {
         let info = RequestInfo {
             target: Target::Leader,
             timeout: SHORTEST,
-            call_timeout: Duration::from_secs(10),
+            request_timeout: Duration::from_secs(10),
             long: None,
             is_batch: false,
             jitter: 1.0,

@@ -4,8 +4,8 @@
 //! exponential backoff, and a read waits up to 240 ms between early retries, or up to 1.5 seconds
 //! if earlier replies were slow.
 //!
-//! A call that spanned an outage would inflate the retry timer and slow down the next failover, so
-//! one late call can at most double it.
+//! A request that spanned an outage would inflate the retry timer and slow down the next failover,
+//! so one late request can at most double it.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ use crate::codec::{MAX_DATAGRAM, SAFE_DATAGRAM};
 use crate::round_trip::ReplyTimer;
 
 /// Large replies can raise the retry timeout for reads to at most
-/// `call timeout / PARTS_OF_TIMEOUT`. That leaves time to try other nodes if the first one is
+/// `request timeout / PARTS_OF_TIMEOUT`. That leaves time to try other nodes if the first one is
 /// silent.
 const PARTS_OF_TIMEOUT: u32 = 4;
 
-/// A call that had to look for another node gives only a rough latency estimate, so it can raise
-/// the retry timeout to at most `call timeout / PARTS_AFTER_SEARCH`. If that is too low,
-/// measurements from later calls raise the retry timeout further.
+/// A request that had to look for another node gives only a rough latency estimate, so it can raise
+/// the retry timeout to at most `request timeout / PARTS_AFTER_SEARCH`. If that is too low,
+/// measurements from later requests raise the retry timeout further.
 const PARTS_AFTER_SEARCH: u32 = 10;
 
-/// A node that answers a retry within this time is not overloaded. The call's earlier delay is then
-/// attributed to packet loss or a failover.
+/// A node that answers a retry within this time is not overloaded. The request's earlier delay is
+/// then attributed to packet loss or a failover.
 const PROMPT: Duration = Duration::from_millis(25);
 
 #[derive(Clone, Copy)]
@@ -36,10 +36,10 @@ pub(crate) struct Timers {
     short_reads: ReplyTimer,
 }
 
-/// The measurements of a completed call with a batch or an unfragmented request, used to adapt the
-/// retry timers.
+/// The measurements of a completed request with a batch or an unfragmented request, used to adapt
+/// the retry timers.
 pub(crate) struct Answered {
-    /// The time from the start of the call until the reply began to arrive.
+    /// The time from the start of the request until the reply began to arrive.
     pub(crate) time: Duration,
     /// The number of attempts made before the reply began to arrive.
     pub(crate) sent: u32,
@@ -48,10 +48,10 @@ pub(crate) struct Answered {
     pub(crate) since_attempt: Duration,
     /// The size of the reply, in bytes. For a batch, the mean size per call.
     pub(crate) size: usize,
-    /// Whether the call is a fair latency sample; see
+    /// Whether the request is a fair latency sample; see
     /// [`Search::is_typical`](super::search::Search::is_typical).
     pub(crate) is_typical: bool,
-    pub(crate) call_timeout: Duration,
+    pub(crate) request_timeout: Duration,
 }
 
 impl Timers {
@@ -66,13 +66,14 @@ impl Timers {
     /// How long to wait for a reply before the first retry.
     ///
     /// Large replies can inflate the retry timeout for reads, so their effect is capped at a
-    /// fraction of `call_timeout`. Slow writes and slow small reads instead suggest an overloaded
-    /// cluster. The cap does not apply to them, because earlier retries would add to the load.
-    pub(crate) fn reply_timeout(&self, writes: bool, call_timeout: Duration) -> Duration {
+    /// fraction of `request_timeout`. Slow writes and slow small reads instead suggest an
+    /// overloaded cluster. The cap does not apply to them, because earlier retries would add to the
+    /// load.
+    pub(crate) fn reply_timeout(&self, writes: bool, request_timeout: Duration) -> Duration {
         if writes {
             return self.writes.timeout;
         }
-        let limit = (call_timeout / PARTS_OF_TIMEOUT).max(self.short_reads.timeout);
+        let limit = (request_timeout / PARTS_OF_TIMEOUT).max(self.short_reads.timeout);
         self.reads.timeout.min(limit)
     }
 
@@ -92,7 +93,7 @@ impl Timers {
         if writes {
             let is_slow = request.shows_slow_node(&self.writes);
             request.adapt(&mut self.writes);
-            // Without a latency sample, use this slow call's duration as the retry timeout. An
+            // Without a latency sample, use this slow request's duration as the retry timeout. An
             // overestimate does not last: a client's first write only opens its session, and the
             // command that follows right away can provide a sample.
             if is_slow && !self.writes.is_measured() {
@@ -119,7 +120,7 @@ impl Answered {
     }
 
     fn raise(&self, timer: &mut ReplyTimer, time: Duration) {
-        timer.raise(time.min(self.call_timeout / PARTS_AFTER_SEARCH));
+        timer.raise(time.min(self.request_timeout / PARTS_AFTER_SEARCH));
     }
 
     fn adapt(&self, timer: &mut ReplyTimer) {
@@ -127,8 +128,8 @@ impl Answered {
             1 if self.is_long() && (self.size > MAX_DATAGRAM || !self.is_typical) => {
                 timer.measure_long(self.time)
             }
-            // Back off only if the call took at least the retry timeout. A faster call was retried
-            // because of a refusal, which does not mean that the cluster is slow.
+            // Back off only if the request took at least the retry timeout. A faster request was
+            // retried because of a refusal, which does not mean that the cluster is slow.
             2.. if self.is_long() && self.time >= timer.timeout => timer.back_off(),
             1 if self.is_typical => timer.measure(self.time),
             _ if self.is_typical => timer.back_off(),
@@ -151,9 +152,10 @@ mod tests {
             since_attempt: ms(since_attempt),
             size: 1,
             is_typical: sent == 1,
-            call_timeout: ms(10_000),
+            request_timeout: ms(10_000),
         };
-        // The quick calls before, the time since the last attempt, and the read and write timers.
+        // The quick requests before, the time since the last attempt, and the read and write
+        // timers.
         for (quick, since_attempt, expected) in [
             (50, 90, [10, 10]),
             (50, 1, [5, 5]),
@@ -174,18 +176,18 @@ mod tests {
     #[test]
     fn only_long_answers_to_reads_are_limited_by_the_timeout() {
         let ms = Duration::from_millis;
-        let after_overload = |writes, size, call_timeout| {
+        let after_overload = |writes, size, request_timeout| {
             let late = Answered {
                 time: ms(1000),
                 sent: 2,
                 since_attempt: ms(500),
                 size,
                 is_typical: true,
-                call_timeout,
+                request_timeout,
             };
             let mut timers = Timers::new();
             (0..8).for_each(|_| timers.learn(writes, &late));
-            timers.reply_timeout(writes, call_timeout)
+            timers.reply_timeout(writes, request_timeout)
         };
         assert_eq!(after_overload(false, 5000, ms(2000)), ms(500));
         assert_eq!(after_overload(false, 5000, ms(10_000)), ms(1000));

@@ -1,21 +1,21 @@
-//! Handles a complete reply, which may belong to the current call or an earlier one. The client
+//! Handles a complete reply, which may belong to the current request or an earlier one. The client
 //! first checks the sender's cluster. It learns node addresses from every reply of its own cluster,
-//! but acts on the outcome only if the reply belongs to the current call.
+//! but acts on the outcome only if the reply belongs to the current request.
 
 use std::net::SocketAddr;
 
 use biglock::{NodeId, Time};
 
-use super::Call;
-use crate::client::call::search::is_final;
+use super::Exchange;
 use crate::client::cluster::binding::{Origin, named_leader};
 use crate::client::error::LastResponse;
+use crate::client::exchange::search::is_final;
 use crate::codec::cluster_tag::ClusterTag;
 use crate::codec::{ClientReply, Outcome, leader_query};
 use crate::fragment::Source;
 
-impl Call<'_> {
-    /// Handles a complete reply. Returns its outcome if it is the final reply to this call.
+impl Exchange<'_> {
+    /// Handles a complete reply. Returns its outcome if it is the final reply to this request.
     pub(super) fn on_reply(
         &mut self,
         now: Time,
@@ -50,7 +50,7 @@ impl Call<'_> {
         if !to_query {
             self.update_recipients(from, &outcome);
         }
-        let ends_as_busy = self.ends_if_busy && outcome == Outcome::Busy && !to_query;
+        let ends_as_busy = self.limits.ends_if_busy && outcome == Outcome::Busy && !to_query;
         if is_final(&outcome) || ends_as_busy {
             if !to_query && self.client.servers.knows(from) {
                 self.destination.node = from;

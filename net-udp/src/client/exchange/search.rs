@@ -30,11 +30,11 @@
 //! 9. **A slow leader** may be overloaded, so it gets fewer datagrams. If earlier replies were
 //!    slow, the first retry of a small request goes to the same leader. If that node remains the
 //!    leader for longer than a failover takes, the retry interval keeps doubling, up to a tenth of
-//!    the call's timeout.
+//!    the request's timeout.
 //!
 //! Backing off relieves an overloaded leader, but can cause a needless timeout if the leader was
 //! only briefly unreachable, and a client cannot tell the two cases apart. The extra backoff for a
-//! slow leader is therefore limited to a tenth of the call's timeout. As a result, clients with
+//! slow leader is therefore limited to a tenth of the request's timeout. As a result, clients with
 //! short timeouts send more retries during an overload.
 
 use std::collections::BTreeSet;
@@ -55,7 +55,7 @@ const DOUBLING_LIMIT: Duration = Duration::from_millis(160);
 const FAILOVER: Duration = Duration::from_millis(750);
 
 /// While the leader seems overloaded, the retry interval may grow to
-/// `call timeout / SLOW_LEADER_RETRIES`. That still leaves time for several retries, in case the
+/// `request timeout / SLOW_LEADER_RETRIES`. That still leaves time for several retries, in case the
 /// leader was only unreachable for a moment.
 const SLOW_LEADER_RETRIES: u32 = 10;
 
@@ -72,7 +72,7 @@ pub(crate) enum Target {
     Any,
     /// This node.
     Only(NodeId),
-    /// Any node, but the call ends early once the client knows an address of this node. The call
+    /// Any node, but the exchange ends early once the client knows an address of this node. It
     /// passes `Any` to its [`Search`].
     AddressOf(NodeId),
 }
@@ -119,8 +119,8 @@ pub(crate) struct RequestInfo {
     pub(crate) target: Target,
     /// The initial retry interval: the time within which a reply usually arrives.
     pub(crate) timeout: Duration,
-    /// The configured timeout of the whole call.
-    pub(crate) call_timeout: Duration,
+    /// The configured timeout of the whole request.
+    pub(crate) request_timeout: Duration,
     /// `Some` if the request is fragmented, or once a fragmented reply begins to arrive. The value
     /// is the extra time to allow a node for processing the large request, or zero if only the
     /// reply is fragmented.
@@ -168,7 +168,7 @@ pub(crate) struct Search {
     longest_sender_gap: Duration,
     /// The number of redirects followed since the latest retry timeout.
     hops: u32,
-    /// Whether the call is about to time out, and has begun its [final queries](super::records).
+    /// Whether the request is about to time out, and has begun its [final queries](super::records).
     is_near_deadline: bool,
     steps: Vec<Step>,
 }
@@ -238,9 +238,9 @@ impl Search {
         self.current
     }
 
-    /// Whether this call's latency is a fair sample of the cluster's response time. False if the
-    /// call had to look for another node, was refused, or involved a large message. `sent` is the
-    /// number of attempts.
+    /// Whether this request's latency is a fair sample of the cluster's response time. False if the
+    /// request had to look for another node, was refused, or involved a large message. `sent` is
+    /// the number of attempts.
     pub(crate) fn is_typical(&self, sent: u32) -> bool {
         let has_searched = self.tried.len() != 1 || sent > 1 && self.searches_by_queries();
         !has_searched && (self.info.is_batch || !self.is_long()) && self.is_open()
@@ -312,7 +312,7 @@ impl Search {
         }
     }
 
-    /// Records that the call is about to time out, and has begun asking nodes whether they are
+    /// Records that the request is about to time out, and has begun asking nodes whether they are
     /// still processing the request.
     pub(crate) fn on_last_query(&mut self) {
         self.is_near_deadline = true;
@@ -332,9 +332,9 @@ impl Search {
         self.leave(now, AttemptState::Closed);
     }
 
-    /// Handles a reply that [does not end the call](is_final), such as "busy" or "not leader".
+    /// Handles a reply that [does not end the request](is_final), such as "busy" or "not leader".
     /// `to_query` is true if it answers a leader query rather than the request itself. Returns the
-    /// refusal, if any, so that the call can report it if it later times out.
+    /// refusal, if any, so that the exchange can report it if it later times out.
     pub(crate) fn on_answer(
         &mut self,
         now: Time,
@@ -566,7 +566,7 @@ impl Search {
         self.due = self.due.min(now + self.interval(now, SHORTEST));
     }
 
-    /// The time until the next retry. It equals the call's elapsed time, so it doubles with each
+    /// The time until the next retry. It equals the request's elapsed time, so it doubles with each
     /// retry. It is capped so that the client notices quickly when the cluster recovers (rules 7
     /// and 9 in the module docs).
     fn interval(&self, now: Time, at_least: Duration) -> Duration {
@@ -577,14 +577,14 @@ impl Search {
             .min(taken / 4);
         let mut limit = DOUBLING_LIMIT.max(grown);
         if self.has_slow_leader(now) {
-            limit = limit.max(self.info.call_timeout / SLOW_LEADER_RETRIES);
+            limit = limit.max(self.info.request_timeout / SLOW_LEADER_RETRIES);
         }
         let wait = taken.min(limit).clamp(at_least, LONGEST);
         wait.mul_f64(self.info.jitter)
     }
 
     /// Whether to send the first retry to the same leader, and only ask the other nodes whether the
-    /// leader has changed. The client does this if recent calls were slow, because the leader is
+    /// leader has changed. The client does this if recent requests were slow, because the leader is
     /// then more likely overloaded than dead (rule 9 in the module docs).
     fn searches_by_queries(&self) -> bool {
         let was_slow = self.info.target == Target::Leader && self.info.timeout > UNMEASURED;
@@ -612,7 +612,7 @@ impl Search {
     }
 }
 
-/// Whether this outcome ends the call. Other outcomes make the client retry.
+/// Whether this outcome ends the request. Other outcomes make the client retry.
 pub(crate) fn is_final(outcome: &Outcome) -> bool {
     !matches!(
         outcome,

@@ -9,7 +9,7 @@
 //! busy for another reason, such as another transfer.
 //!
 //! A request to campaign can reach the target late. So once any leader may have accepted the
-//! transfer, a later refusal ends the call with an error that says that it may have run.
+//! transfer, a later refusal ends the request with an error that says that it may have run.
 //!
 //! A late datagram can also add an attempt.
 
@@ -70,9 +70,9 @@ impl LeadershipTransfer {
         self.unanswered.remove(&address);
     }
 
-    /// Handles a reply to the request or to a leader query. Returns an outcome if the call must end
-    /// with it instead. `Undecided` means that the last permitted term is over, and that the target
-    /// may or may not win the election.
+    /// Handles a reply to the request or to a leader query. Returns an outcome if the exchange must
+    /// end with it instead. `Undecided` means that the last permitted term is over, and that the
+    /// target may or may not win the election.
     pub(crate) fn on_reply(
         &mut self,
         (from, address): Source,

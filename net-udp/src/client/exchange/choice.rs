@@ -1,4 +1,4 @@
-//! Runs a new client's [poll of its servers](super::cluster_poll) during its first call.
+//! Runs a new client's [poll of its servers](super::cluster_poll) during its first request.
 //!
 //! So that a healthy cluster answers no later, a harmless request leaves together with the poll,
 //! and only its reply waits for the result. Any other request is sent after the result.
@@ -8,10 +8,10 @@ use std::net::SocketAddr;
 
 use biglock::Time;
 
-use super::{Call, End};
-use crate::client::call::cluster_poll::ClusterPoll;
-use crate::client::call::search::{Step, is_final};
-use crate::client::call::state::{ClientState, Request, answers_poll};
+use super::{End, Exchange};
+use crate::client::exchange::cluster_poll::ClusterPoll;
+use crate::client::exchange::search::{Step, is_final};
+use crate::client::exchange::state::{ClientState, Request, answers_poll};
 use crate::codec::ClientReply;
 use crate::codec::cluster_tag::ClusterTag;
 use crate::fragment::Source;
@@ -54,7 +54,7 @@ impl Choice {
     }
 }
 
-impl Call<'_> {
+impl Exchange<'_> {
     /// Counts a reply as a vote, if a poll is running. Returns the reply unless the poll has
     /// consumed it, or holds it back.
     pub(super) fn poll_reply(
@@ -95,7 +95,7 @@ impl Call<'_> {
         }
     }
 
-    /// Applies the result of the poll, if there is one. Returns `Some` if that ends the call.
+    /// Applies the result of the poll, if there is one. Returns `Some` if that ends the request.
     pub(super) fn choose_cluster(&mut self, now: Time) -> Option<End> {
         let (poll, servers) = (&self.choice.as_ref()?.poll, &self.client.servers);
         let chosen = poll.result(now, servers)?;

@@ -1,4 +1,5 @@
-//! A client that makes one call after another. It is a future, because a call borrows its client.
+//! A client that makes one request after another. It is a future, because an exchange borrows its
+//! client.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -10,11 +11,11 @@ use bytes::Bytes;
 
 use super::{Cell, address};
 use crate::ClientConfig;
-use crate::client::call::outbox::Transmit;
-use crate::client::call::search::Target;
-use crate::client::call::state::ClientState;
-use crate::client::call::{Burst, Call, End};
 use crate::client::cluster::servers::Servers;
+use crate::client::exchange::outbox::Transmit;
+use crate::client::exchange::search::Target;
+use crate::client::exchange::state::ClientState;
+use crate::client::exchange::{Burst, End, Exchange, Limits};
 use crate::codec::AnyAsk;
 
 pub(super) enum Event {
@@ -54,18 +55,22 @@ pub(super) async fn run(port: &RefCell<Port>, seed: u64, cell: &Cell) {
         let known = client.servers.nodes().next().unwrap();
         client.choose_first_node(target, known);
         let request = client.next_request(ask.clone());
-        let until = now() + client.config.timeout;
-        let mut call = Call::new(now(), client, request, target, until);
+        let limits = Limits {
+            timeout: cell.timeout,
+            until: now() + cell.timeout,
+            ends_if_busy: false,
+        };
+        let mut exchange = Exchange::new(now(), client, request, target, limits);
         let end = loop {
-            if let Some(end) = call.advance(now()) {
+            if let Some(end) = exchange.advance(now()) {
                 break end;
             }
-            if call.is_reply_late(now()) {
-                call.on_late_reply(now());
+            if exchange.is_reply_late(now()) {
+                exchange.on_late_reply(now());
                 continue;
             }
-            port.borrow_mut().due = call.prepare_wait(now());
-            port.borrow_mut().sent.extend(call.outbox().drain());
+            port.borrow_mut().due = exchange.prepare_wait(now());
+            port.borrow_mut().sent.extend(exchange.outbox().drain());
             match poll_fn(|_| {
                 port.borrow_mut()
                     .event
@@ -75,15 +80,15 @@ pub(super) async fn run(port: &RefCell<Port>, seed: u64, cell: &Cell) {
             .await
             {
                 Event::Datagram(datagram, from) => {
-                    let burst = Burst::new(call.on_datagram(now(), &datagram, from), from);
-                    if let Some(outcome) = call.on_burst(now(), burst) {
+                    let burst = Burst::new(exchange.on_datagram(now(), &datagram, from), from);
+                    if let Some(outcome) = exchange.on_burst(now(), burst) {
                         break End::Answered(outcome);
                     }
                 }
-                Event::ClosedPort(address) => call.on_closed_port(now(), address),
+                Event::ClosedPort(address) => exchange.on_closed_port(now(), address),
                 Event::Timeout => {}
             }
         };
-        port.borrow_mut().result = Some(call.finish(now(), end).is_ok());
+        port.borrow_mut().result = Some(exchange.finish(now(), end).is_ok());
     }
 }

@@ -1,13 +1,13 @@
-//! Handles the datagrams that arrive during a call. Each datagram is decoded immediately, but the
-//! call reacts only once per [`Burst`] of datagrams, so that one ack covers many fragments.
+//! Handles the datagrams that arrive during a request. Each datagram is decoded immediately, but
+//! the exchange reacts only once per [`Burst`] of datagrams, so that one ack covers many fragments.
 
 use std::net::SocketAddr;
 
 use biglock::{NodeId, Time};
 
-use super::{AnswerStart, Call, Destination};
-use crate::client::call::answers::Choice;
-use crate::client::call::records::Stage;
+use super::{AnswerStart, Destination, Exchange};
+use crate::client::exchange::answers::Choice;
+use crate::client::exchange::records::Stage;
 use crate::codec::{self, ClientReply, Content, Fragment, NO_NODE, Outcome, Part};
 use crate::fragment::Source;
 
@@ -33,13 +33,13 @@ pub(in crate::client) enum Arrived {
 
 /// A summary of consecutive datagrams that were read from the socket without blocking in between.
 pub(in crate::client) struct Burst {
-    /// The datagram that the call reacts to: the burst's last complete reply, ack, or fragment of a
-    /// wanted reply. If the burst has none of these, its first datagram.
+    /// The datagram that the exchange reacts to: the burst's last complete reply, ack, or fragment
+    /// of a wanted reply. If the burst has none of these, its first datagram.
     arrived: Arrived,
     address: SocketAddr,
     /// The sender whose reply the client chose, if it declined a competing reply in this burst.
     preferred_sender: Option<Source>,
-    /// A sender whose reply is arriving too slowly to meet the call's deadline.
+    /// A sender whose reply is arriving too slowly to meet the request's deadline.
     slow_sender: Option<NodeId>,
 }
 
@@ -84,9 +84,10 @@ impl Burst {
     }
 }
 
-impl Call<'_> {
+impl Exchange<'_> {
     /// Decodes a datagram, passing a fragment to the reassembler and an ack to the upload. The
-    /// caller collects the results in a [`Burst`], and passes that to [`on_burst`](Call::on_burst).
+    /// caller collects the results in a [`Burst`], and passes that to
+    /// [`on_burst`](Exchange::on_burst).
     pub(in crate::client) fn on_datagram(
         &mut self,
         now: Time,
@@ -134,8 +135,8 @@ impl Call<'_> {
         }
     }
 
-    /// Decides whether the call still needs this sender's incomplete reply. If not, declines the
-    /// reply so that the sender stops.
+    /// Decides whether the exchange still needs this sender's incomplete reply. If not, declines
+    /// the reply so that the sender stops.
     fn keep_or_decline(&mut self, now: Time, sender @ (from, _): Source) -> Arrived {
         let Some(transfer) = self.client.reassembler.incomplete(sender) else {
             let preferred = None;
@@ -151,8 +152,8 @@ impl Call<'_> {
         }
     }
 
-    /// Acknowledges the fragments in a burst of datagrams, and updates the call's state. Returns
-    /// the outcome if the burst contains the call's final reply.
+    /// Acknowledges the fragments in a burst of datagrams, and updates the state. Returns
+    /// the outcome if the burst contains the request's final reply.
     pub(in crate::client) fn on_burst(&mut self, now: Time, burst: Burst) -> Option<Outcome> {
         self.client.send_acks();
         if let Some((node, address)) = burst.preferred_sender
@@ -191,7 +192,7 @@ impl Call<'_> {
         self.records.on_part(now, sender, Stage::Answering);
         self.client.servers.on_part(address);
         // Record when the reply began to arrive. Skip this if the request was sent only once, and
-        // to a different node: the fragment then belongs to an earlier call.
+        // to a different node: the fragment then belongs to an earlier request.
         if self.sent > 1 || from == self.search.current() {
             self.answer_begun.get_or_insert(AnswerStart {
                 at: now,
@@ -202,7 +203,7 @@ impl Call<'_> {
     }
 
     /// Records that a node is receiving the request. If the current request is not fragmented, the
-    /// ack must be left over from an earlier call, and is ignored.
+    /// ack must be left over from an earlier request, and is ignored.
     fn record_ack(&mut self, now: Time, sender: Source) {
         if self.request.is_long() {
             self.records.on_part(now, sender, Stage::Receiving);

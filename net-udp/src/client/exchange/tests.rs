@@ -1,4 +1,4 @@
-//! Calls without a socket. `tests/client/tables` has the combinations of their inputs.
+//! Exchanges without a socket. `tests/client/tables` has the combinations of their inputs.
 
 mod overload;
 
@@ -12,6 +12,12 @@ use crate::codec::{
 };
 
 /// A node fails in the middle of a long answer. The next one sends all of it.
+const LIMITS: Limits = Limits {
+    timeout: Duration::from_secs(10),
+    until: Time::NEVER,
+    ends_if_busy: false,
+};
+
 #[test]
 fn an_unfinished_answer_leaves_room_for_another() {
     let address = |id| SocketAddr::from(([127, 0, 0, 1], id as u16));
@@ -24,7 +30,7 @@ fn an_unfinished_answer_leaves_room_for_another() {
         xid: client.xid(),
         outcome: Outcome::Value(vec![7; MAX_LONG].into()),
     });
-    let mut call = Call::new(Time::ZERO, client, request, Target::Any, Time::NEVER);
+    let mut exchange = Exchange::new(Time::ZERO, client, request, Target::Any, LIMITS);
     let (size, mut buffer, mut last) = (60_000, vec![0; MAX_DATAGRAM], Arrived::Other);
     let count = content.len().div_ceil(size) as u32;
     for (id, fragments) in [(1, count / 2), (2, count)] {
@@ -38,7 +44,7 @@ fn an_unfinished_answer_leaves_room_for_another() {
                 bytes,
             });
             let datagram = part.encode(&mut buffer, 1, NodeId(id), NO_NODE).unwrap();
-            last = call.on_datagram(Time::ZERO, datagram, address(id));
+            last = exchange.on_datagram(Time::ZERO, datagram, address(id));
         }
     }
     assert!(matches!(last, Arrived::Reply(NodeId(2), _)));
@@ -57,7 +63,7 @@ fn a_long_command_corrects_the_timer_after_a_slow_opening() {
         since_attempt: UNMEASURED,
         size: 0,
         is_typical: false,
-        call_timeout: timeout,
+        request_timeout: timeout,
     };
     client.timers.learn(true, &opening);
     assert_eq!(client.timers.reply_timeout(true, timeout), time);
@@ -68,8 +74,8 @@ fn a_long_command_corrects_the_timer_after_a_slow_opening() {
         command: vec![7; 5000].into(),
     };
     let request = client.next_request(AnyAsk::Session(command));
-    let call = Call::new(Time::ZERO, client, request, Target::Leader, Time::NEVER);
+    let exchange = Exchange::new(Time::ZERO, client, request, Target::Leader, LIMITS);
     let done = Outcome::Session(SessionReply::Done("".into()));
-    call.finish(Time::ZERO, End::Answered(done)).unwrap();
+    exchange.finish(Time::ZERO, End::Answered(done)).unwrap();
     assert_eq!(client.timers.reply_timeout(true, timeout), UNMEASURED);
 }

@@ -1,10 +1,11 @@
-//! The sans-I/O state machine for one request, from its first attempt to its result. In this
-//! directory, *call* means such a request, even if it is a batch of several users' calls.
+//! The sans-I/O state machine for one request, from its first attempt to its result. The request
+//! may be a batch of several users' calls.
 //!
 //! The `on_*` methods take events and the current time. Datagrams to send go into the [`Outbox`],
-//! [`Call::prepare_wait`] returns the next deadline, and [`Call::finish`] returns the result. This
-//! file handles sending and completion, `receive` incoming datagrams, `replies` whole replies,
-//! `choice` a new client's choice of its cluster, and `identify` the search for one node's address.
+//! [`Exchange::prepare_wait`] returns the next deadline, and [`Exchange::finish`] returns the
+//! result. This file handles sending and completion, `receive` incoming datagrams, `replies` whole
+//! replies, `choice` a new client's choice of its cluster, and `identify` the search for one node's
+//! address.
 //!
 //! # A refusal does not prove that the request had no effect
 //! The client may send a request several times and to several nodes, and the network may duplicate
@@ -39,7 +40,7 @@ use std::time::Duration;
 use biglock::{NodeId, Time};
 
 use super::cluster::servers::Servers;
-use super::error::ClientError;
+use super::error::{ClientError, LastResponse};
 use crate::codec::{AnyAsk, NO_NODE, Outcome};
 use crate::round_trip::UNMEASURED;
 use answers::Answers;
@@ -56,10 +57,30 @@ use timers::Answered;
 /// The processing time to allow a node for a large request, in nanoseconds per byte (8 MB/s).
 const TIME_PER_BYTE: u64 = 125;
 
-pub(super) struct Call<'a> {
+/// How long the callers of a request wait for it.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) timeout: Duration,
+    /// The deadline. Part of the timeout may have passed in the queue.
+    pub(super) until: Time,
+    /// Whether `Busy` ends the exchange, instead of causing a retry.
+    pub(super) ends_if_busy: bool,
+}
+
+impl Limits {
+    pub(super) fn timed_out(self, heard: LastResponse, may_have_run: bool) -> ClientError {
+        ClientError::TimedOut {
+            timeout: self.timeout,
+            heard,
+            may_have_run,
+        }
+    }
+}
+
+pub(super) struct Exchange<'a> {
     client: &'a mut ClientState,
     request: Request,
-    until: Time,
+    limits: Limits,
     search: Search,
     destination: Destination,
     /// The node of a [`Target::AddressOf`].
@@ -76,8 +97,6 @@ pub(super) struct Call<'a> {
     transfer: Option<LeadershipTransfer>,
     /// Empty unless the request is a membership change or a leadership transfer.
     strays: StrayAttempts,
-    /// Whether `Busy` ends the call, instead of causing a retry.
-    pub(super) ends_if_busy: bool,
 }
 
 /// When a reply began to arrive, and how many attempts had been sent by then.
@@ -87,8 +106,8 @@ struct AnswerStart {
     sent: u32,
 }
 
-/// The node that the call is talking to: the recipient of the latest attempt, or the sender of the
-/// reply that the call has chosen.
+/// The node that the exchange is talking to: the recipient of the latest attempt, or the sender of
+/// the reply that the exchange has chosen.
 struct Destination {
     /// The node's ID. It differs from [`Search::current`] if an unexpected node replied at
     /// `address`.
@@ -98,7 +117,7 @@ struct Destination {
     address: Option<SocketAddr>,
 }
 
-/// Why a call ends.
+/// Why an exchange ends.
 pub(super) enum End {
     Answered(Outcome),
     TimedOut,
@@ -113,17 +132,17 @@ pub(super) enum End {
     NodeFound,
 }
 
-impl<'a> Call<'a> {
+impl<'a> Exchange<'a> {
     pub(super) fn new(
         now: Time,
         client: &'a mut ClientState,
         request: Request,
         target: Target,
-        until: Time,
-    ) -> Call<'a> {
-        // Refresh the member list at the start of the call, because the client reads its socket
-        // only during calls. With authentication, a reply that stayed unread until the next call
-        // could be rejected as too old.
+        limits @ Limits { timeout, until, .. }: Limits,
+    ) -> Exchange<'a> {
+        // Refresh the member list at the start of the request, because the client reads its socket
+        // only during requests. With authentication, a reply that stayed unread until the next
+        // request could be rejected as too old.
         if client.has_asked_for_members() {
             client.refresh_members(now, &request);
         }
@@ -134,19 +153,18 @@ impl<'a> Call<'a> {
         let work = Duration::from_nanos(payload_size(&request.ask) as u64 * TIME_PER_BYTE);
         let info = RequestInfo {
             target,
-            timeout: (client.timers).reply_timeout(request.writes(), client.timeout),
-            call_timeout: client.timeout,
+            timeout: (client.timers).reply_timeout(request.writes(), timeout),
+            request_timeout: timeout,
             long: request.is_large().then_some(work),
             is_batch: request.is_batch(),
             jitter: 1.0 + client.random.f64() / 2.0,
         };
         let (node, address) = (client.first_node, None);
-        Call {
+        Exchange {
             transfer: LeadershipTransfer::of(&request.ask),
             strays: StrayAttempts::default(),
-            ends_if_busy: false,
             request,
-            until,
+            limits,
             search: Search::new(now, info, client.servers.nodes().collect(), node),
             destination: Destination { node, address },
             sought,
@@ -168,7 +186,7 @@ impl<'a> Call<'a> {
         &mut self.client.servers
     }
 
-    /// Returns `Some` if the call must end, for example at its deadline. Otherwise queues the
+    /// Returns `Some` if the request must end, for example at its deadline. Otherwise queues the
     /// requests and queries that the retry policy has scheduled since the previous event.
     pub(super) fn advance(&mut self, now: Time) -> Option<End> {
         if let Some(end) = self.choose_cluster(now) {
@@ -183,7 +201,7 @@ impl<'a> Call<'a> {
         if is_found && self.choice.is_none() && now >= self.search.begun() + UNMEASURED {
             return Some(End::NodeFound);
         }
-        if now >= self.until {
+        if now >= self.limits.until {
             return Some(End::TimedOut);
         }
         let steps = self.search.take_steps();
@@ -275,7 +293,7 @@ impl<'a> Call<'a> {
             self.search.on_last_query();
         }
         let fragments = client.upload.send(now, &mut client.outbox);
-        (self.until.min(self.search.due()))
+        (self.limits.until.min(self.search.due()))
             .min(self.choice.as_ref().map_or(Time::NEVER, Choice::due))
             .min(self.records.next_queries())
             .min(fragments.unwrap_or(Time::NEVER))
@@ -295,13 +313,13 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Whether the retry timer has expired, so that [`on_late_reply`](Call::on_late_reply) must
+    /// Whether the retry timer has expired, so that [`on_late_reply`](Exchange::on_late_reply) must
     /// run.
     pub(super) fn is_reply_late(&self, now: Time) -> bool {
         self.search.due() <= now
     }
 
-    /// Whether the call has taken long enough to resolve host names again, in case a node has
+    /// Whether the request has taken long enough to resolve host names again, in case a node has
     /// moved.
     pub(super) fn needs_lookups(&self, now: Time) -> bool {
         now >= self.search.begun() + UNMEASURED
@@ -328,7 +346,7 @@ impl<'a> Call<'a> {
     pub(super) fn wait_for_last_reply(&self, now: Time) -> Option<Duration> {
         let is_sent = self.sent > 0 && !self.client.upload.is_partial();
         let may_arrive = self.request.writes() && is_sent && self.answer_begun.is_none();
-        let due = self.search.due().min(self.until);
+        let due = self.search.due().min(self.limits.until);
         (may_arrive && now < due).then(|| due.since(now))
     }
 
@@ -336,22 +354,22 @@ impl<'a> Call<'a> {
         self.sent > 0
     }
 
-    /// The error that the call would have if it timed out now.
+    /// The error that the request would have if it timed out now.
     pub(super) fn timeout_error(&self) -> ClientError {
-        let heard = self.records.explain_timeout(self.until);
+        let heard = self.records.explain_timeout(self.limits.until);
         let may_have_run = self.request.writes() && self.sent > 0;
-        self.client.timed_out(heard, may_have_run)
+        self.limits.timed_out(heard, may_have_run)
     }
 
-    /// Lets the call continue after [`End::TimedOut`], because other callers in its batch have time
-    /// left. The request keeps its ID, so a node that is working on it does not start again.
+    /// Lets the request continue after [`End::TimedOut`], because other callers in its batch have
+    /// time left. The request keeps its ID, so a node that is working on it does not start again.
     pub(super) fn extend(&mut self, until: Time) {
-        (self.until, self.answers.until) = (until, until);
+        (self.limits.until, self.answers.until) = (until, until);
         self.records.extend(until);
     }
 
-    /// Ends the call and returns its result. Updates the client's state for the next call, and
-    /// tells nodes that are still sending a fragmented reply to stop.
+    /// Ends the request and returns its result. Updates the client's state for the next request,
+    /// and tells nodes that are still sending a fragmented reply to stop.
     pub(super) fn finish(mut self, now: Time, end: End) -> Result<Outcome, ClientError> {
         let first = std::mem::replace(&mut self.client.first_node, self.destination.node);
         let result = match end {
@@ -403,7 +421,7 @@ impl<'a> Call<'a> {
                 since_attempt: at.since(sent_at.unwrap_or(at)),
                 size: outcome.size() as usize / self.request.ask.calls(),
                 is_typical: self.search.is_typical(sent),
-                call_timeout: self.client.timeout,
+                request_timeout: self.limits.timeout,
             };
             self.client.timers.learn(self.request.writes(), &answered);
             self.client.answer_time = answered.time;
@@ -413,8 +431,8 @@ impl<'a> Call<'a> {
         self.client.refresh_members(now, &self.request);
     }
 
-    /// Steers the next call away from node `first` if that is late. Otherwise callers that always
-    /// give up before the first retry would never leave a dead node.
+    /// Steers the next request away from node `first` if that is late. Otherwise callers that
+    /// always give up before the first retry would never leave a dead node.
     fn give_up(&mut self, now: Time, first: NodeId) -> ClientError {
         if !self.is_reply_late(now) {
             return self.timeout_error();
@@ -425,9 +443,9 @@ impl<'a> Call<'a> {
         self.time_out(first)
     }
 
-    /// Builds the timeout error for a call that started at node `first`, and steers the next call
-    /// to another node or address. Otherwise a client whose timeout is shorter than the retry
-    /// interval would keep trying the same dead node.
+    /// Builds the timeout error for a request that started at node `first`, and steers the next
+    /// request to another node or address. Otherwise a client whose timeout is shorter than the
+    /// retry interval would keep trying the same dead node.
     fn time_out(&mut self, first: NodeId) -> ClientError {
         self.client.servers.on_timeout(self.destination.node);
         if self.search.target() == Target::Any && self.destination.node == first {

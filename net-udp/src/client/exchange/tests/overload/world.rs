@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::caller::{self, Event, Port};
 use super::node::{Input, Node};
 use super::{Cell, Fault, Faults, address};
-use crate::client::call::outbox::Transmit;
+use crate::client::exchange::outbox::Transmit;
 use crate::codec::{self, AnyAsk};
 use crate::locked_state::reply_addresses::Origin;
 use crate::transport::receiver::backlog::Arrival;

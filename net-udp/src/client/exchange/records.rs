@@ -1,5 +1,5 @@
-//! Tracks what a call has sent to and heard from each address, so that a timeout error can name the
-//! likely cause. It does no I/O.
+//! Tracks what an exchange has sent to and heard from each address, so that a timeout error can
+//! name the likely cause. It does no I/O.
 //!
 //! A node sends nothing while it processes a request, so a slow node looks like a dead one. In the
 //! *final period* before the deadline, the client therefore [queries](crate::codec::leader_query)
@@ -34,7 +34,7 @@ pub(crate) struct Records {
     /// because several may arrive at the same time.
     refusals: u64,
     /// How long before the deadline the client starts asking nodes about the request: a third of
-    /// the call's time, but at most one second.
+    /// the request's time, but at most one second.
     period: Duration,
     next_queries: Time,
 }
@@ -93,7 +93,7 @@ impl Records {
         }
     }
 
-    /// Moves the final period, because the call now ends at `until`.
+    /// Moves the final period, because the request now ends at `until`.
     pub(crate) fn extend(&mut self, until: Time) {
         let start = Time::ZERO + until.since(Time::ZERO + self.period);
         self.next_queries = self.next_queries.max(start);
@@ -104,7 +104,7 @@ impl Records {
     }
 
     /// Returns the addresses that are due to be asked whether they are processing the request. The
-    /// list is empty until shortly before the call's deadline.
+    /// list is empty until shortly before the request's deadline.
     pub(crate) fn take_queries(&mut self, now: Time) -> Vec<SocketAddr> {
         if now < self.next_queries {
             return Vec::new();

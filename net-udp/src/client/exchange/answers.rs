@@ -4,11 +4,11 @@
 //! bandwidth. The client *declines* an unwanted reply by acknowledging all of its fragments, which
 //! makes a node of any release stop sending.
 //!
-//! 1. A reply is declined as soon as its first fragment shows that it belongs to another call.
+//! 1. A reply is declined as soon as its first fragment shows that it belongs to another request.
 //! 2. The reply with the fewest missing bytes is never declined.
 //! 3. The other replies share a small byte budget, the *trial*, to show their speed. After the
 //!    trial, a reply is kept only while it would finish much sooner than every reply ahead of it,
-//!    whose sender may be slow or dead. It is also kept if it would meet the call's deadline and
+//!    whose sender may be slow or dead. It is also kept if it would meet the request's deadline and
 //!    the reply ahead might not.
 //! 4. If fragments arrive far too slowly to meet the deadline, the client may ask another node.
 //!
@@ -18,7 +18,7 @@
 //! had in flight, which for a small reply can be all of them. A node that is asked later sends the
 //! reply from the beginning, and needs a few round trips to grow its window. At a round-trip time
 //! of about 160 ms, the trial may end before that node has reached full speed. The client then
-//! keeps the slow sender, and the call may time out.
+//! keeps the slow sender, and the request may time out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +38,7 @@ const TRIAL_DIVISOR: usize = 64;
 const SOONER: f64 = 2.0;
 
 /// The minimum time over which throughput is measured before a reply is judged too slow. If a
-/// quarter of the call's timeout is shorter, that is used instead.
+/// quarter of the request's timeout is shorter, that is used instead.
 const PERIOD: Duration = Duration::from_millis(500);
 /// The minimum number of fragments in one throughput measurement.
 const PERIOD_FRAGMENTS: u32 = 12;
@@ -52,11 +52,11 @@ const PERIOD_FRAGMENTS: u32 = 12;
 /// could make the first reply late.
 const MARGIN: f64 = 1.5;
 
-/// Tracks the progress of the fragmented replies that are arriving during one call.
+/// Tracks the progress of the fragmented replies that are arriving during one request.
 #[derive(Default)]
 pub(crate) struct Answers {
     client: u64,
-    /// The request number, without the cluster tag, that a reply to this call must carry.
+    /// The request number, without the cluster tag, that a reply to this request must carry.
     number: u32,
     pub(crate) until: Time,
     by_sender: BTreeMap<Source, Answer>,
@@ -68,7 +68,7 @@ pub(crate) struct Answers {
 
 struct Answer {
     transfer: u64,
-    /// Whether the reply is known to belong to this call. False until its first fragment, which
+    /// Whether the reply is known to belong to this request. False until its first fragment, which
     /// contains the request ID, has arrived.
     is_confirmed: bool,
     /// The number of bytes of the reply that have not arrived yet.
@@ -96,7 +96,7 @@ pub(crate) enum Choice {
     /// Keep receiving the reply. If `is_too_slow`, also send the request to another node.
     Keep { is_too_slow: bool },
     /// Make the sender stop. `preferred` is the sender whose reply is further along, or `None` if
-    /// the declined reply belongs to another call.
+    /// the declined reply belongs to another request.
     Decline { preferred: Option<Source> },
 }
 
@@ -132,8 +132,8 @@ impl Answers {
 
     /// Decides whether to keep receiving an incomplete reply, after one of its fragments arrived.
     pub(crate) fn choose(&mut self, now: Time, from: Source, state: &Incomplete<'_>) -> Choice {
-        let call = codec::request_of_reply(state.beginning);
-        if call.is_some_and(|(client, xid)| (client, xid as u32) != (self.client, self.number)) {
+        let request = codec::request_of_reply(state.beginning);
+        if request.is_some_and(|(client, xid)| (client, xid as u32) != (self.client, self.number)) {
             return Choice::Decline { preferred: None };
         }
         let missing = state.total - state.arrived;
@@ -147,7 +147,7 @@ impl Answers {
         }
         let answer = Answer {
             transfer: state.transfer,
-            is_confirmed: call.is_some(),
+            is_confirmed: request.is_some(),
             missing,
             missing_at_trial: known.map_or(missing, |known| known.missing_at_trial),
         };
@@ -175,7 +175,7 @@ impl Answers {
     }
 
     /// Compares two partly received replies, and returns true if `one` makes `other` unnecessary.
-    /// For that, `one` must belong to this call, still be arriving, and lack no more bytes than
+    /// For that, `one` must belong to this request, still be arriving, and lack no more bytes than
     /// `other`. Returns false if `other` would finish much sooner, or if `other` would meet the
     /// deadline and `one` might not.
     fn beats(&self, now: Time, one: &Answer, other: &Answer) -> bool {
@@ -190,8 +190,9 @@ impl Answers {
             && !only_other_is_in_time
     }
 
-    /// Whether, at the measured throughput, the `missing` bytes would arrive well after the call's
-    /// deadline. Returns false until a measurement period is complete, and then starts a new one.
+    /// Whether, at the measured throughput, the `missing` bytes would arrive well after the
+    /// request's deadline. Returns false until a measurement period is complete, and then starts a
+    /// new one.
     fn is_too_slow(&mut self, now: Time, missing: usize) -> bool {
         let time = now.since(self.period.begun);
         if time < self.shortest_period || self.period.fragments < PERIOD_FRAGMENTS {

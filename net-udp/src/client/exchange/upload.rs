@@ -14,7 +14,7 @@ use crate::fragment::{FragmentSender, Packet, SenderFactory};
 pub(crate) struct Upload {
     senders: SenderFactory,
     /// The destination of the latest large request, and the fragment sender for it. They are kept
-    /// between calls, so that the next large request to the same address needs no handshake.
+    /// between requests, so that the next large request to the same address needs no handshake.
     path: Option<(SocketAddr, FragmentSender)>,
     /// When the current upload started.
     begun: Time,

@@ -23,7 +23,7 @@ use crate::client::error::ClientError;
 use crate::codec::cluster_tag::ClusterTag;
 use crate::fragment::Source;
 
-/// How long the client waits for silent servers after the first answer. A short call waits a
+/// How long the client waits for silent servers after the first answer. A short request waits a
 /// quarter of its time instead.
 const WAIT: Duration = Duration::from_millis(300);
 
@@ -45,7 +45,7 @@ pub(crate) struct ClusterPoll {
 }
 
 impl ClusterPoll {
-    /// Begins the poll for a call that must end at `until`.
+    /// Begins the poll for a request that must end at `until`.
     pub(crate) fn new(now: Time, until: Time) -> ClusterPoll {
         ClusterPoll {
             begun: now,
@@ -66,7 +66,7 @@ impl ClusterPoll {
 
     /// The addresses to ask now: the silent ones if a round is due, and otherwise those that a
     /// lookup has just found. The rounds become less frequent, because the servers may be
-    /// overloaded. If the call `retries` its own request, they pause until a server answers.
+    /// overloaded. If the exchange `retries` its request, they pause until a server answers.
     pub(crate) fn take_round(
         &mut self,
         now: Time,
