@@ -8,6 +8,7 @@ mod outcome;
 mod rollout;
 #[cfg(test)]
 mod tests;
+mod timers;
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -15,12 +16,13 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use biglock::StateMachine;
+use biglock::typed::{self, Queryable, Typed};
 use biglock_spec::panics::catch;
 use bytes::Bytes;
 
 use self::audit::Audit;
 use self::cluster::{Cluster, Size};
-use self::instance::Service;
+use self::instance::{Queries, Service};
 pub use self::outcome::{Failure, Summary};
 use self::rollout::Rollout;
 use super::chosen_seeds::chosen_seeds;
@@ -78,8 +80,10 @@ use super::workload::{NextCommand, ServiceCall, ServiceClient, ServiceHistory};
 /// The `model` closure does not receive the log entry's timestamp. If a reply depends on that
 /// timestamp (`at.time`), include it in the reply.
 ///
-/// The nodes run your [timers](StateMachine::next_deadline) in simulated time. The `model` sees
-/// only the clients' commands, so check the effect of a timer's command with an `invariant`.
+/// The nodes run your [timers](StateMachine::next_deadline) in simulated time. The test fails if a
+/// deadline stays due for a second in spite of the timer's commands, or if an upgrade loses a
+/// pending deadline. The `model` sees only the clients' commands, so check the effect of a timer's
+/// command with an `invariant`.
 ///
 /// # Built-in checks
 ///
@@ -105,8 +109,8 @@ use super::workload::{NextCommand, ServiceCall, ServiceClient, ServiceHistory};
 ///
 /// # What it does not find
 ///
-/// - A field that is missing from snapshots but affects no reply, unless `same_state` or an
-///   invariant reads it.
+/// - A field that is missing from snapshots but affects no reply, unless `same_state`, an
+///   invariant or a [query](ServiceTest::queries) reads it.
 /// - A dependence on the wall clock that takes more than a second to show, such as an expiry.
 /// - Bugs outside the state machine. Every simulated operation goes through the log, so direct
 ///   reads of your local state are not tested.
@@ -318,6 +322,25 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
         });
         checked.map_err(|why| cluster.failure(&why))?;
         Ok((cluster, audit))
+    }
+}
+
+impl<S: Queryable + 'static> ServiceTest<Typed<S>> {
+    /// Runs a query from `next` after each committed entry, also during an upgrade. The history of
+    /// its `client` argument has the commands of all clients.
+    ///
+    /// The test fails if a query panics, or if it or its answer does not survive encoding. A state
+    /// that was restored from a snapshot must also give the same answers, apart from their order.
+    pub fn queries(mut self, next: impl Fn(&mut ServiceClient) -> S::Query + 'static) -> Self {
+        self.service.queries = Some(Queries {
+            next: Box::new(move |client| typed::encode_query::<S>(&next(client))),
+            answer: |state, query| {
+                let answer = state.answer(query);
+                let value = typed::decode_answer::<S>(&answer)?;
+                Ok(biglock::codec::encode(&value))
+            },
+        });
+        self
     }
 }
 

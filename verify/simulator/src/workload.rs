@@ -21,6 +21,17 @@ pub struct ServiceClient {
     pub history: Vec<(Bytes, Bytes)>,
 }
 
+impl ServiceClient {
+    pub(super) fn new(id: usize, random: Rng) -> ServiceClient {
+        let history = Vec::new();
+        ServiceClient {
+            id,
+            random,
+            history,
+        }
+    }
+}
+
 /// Chooses the next command of a client.
 pub(super) type NextCommand = Rc<dyn Fn(&mut ServiceClient) -> Bytes>;
 
@@ -32,12 +43,7 @@ pub(super) struct Workload {
 
 impl Workload {
     pub(super) fn new(id: usize, random: Rng, next: NextCommand) -> Workload {
-        let history = Vec::new();
-        let client = ServiceClient {
-            id,
-            random,
-            history,
-        };
+        let client = ServiceClient::new(id, random);
         Workload { client, next }
     }
 

@@ -15,7 +15,9 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 use super::instance::{Instance, Order, Service};
+use super::timers::{Cause, TimerCheck};
 use crate::Sim;
+use crate::workload::ServiceClient;
 
 /// The state machine bugs that the audit can diagnose, in order of priority. One bug can fail
 /// several experiments: a non-deterministic `apply`, for example, also makes snapshots look wrong.
@@ -83,6 +85,8 @@ const WINDOW: usize = 100;
 /// hash maps may iterate in the same order by chance. It also replays up to this many of the run's
 /// snapshot restores.
 const DIAGNOSIS: usize = 24;
+/// The number of recent queries that a restored instance must answer like the original.
+const COMPARED_QUERIES: usize = 32;
 /// The number of recent commands that a failure report lists.
 const LAST_COMMANDS: usize = 6;
 
@@ -93,8 +97,13 @@ pub(super) struct Audit<'a, M> {
     log: Vec<Entry>,
     /// The reference instance's reply to each entry in `log`.
     replies: Vec<Reply>,
-    /// Whether the reference instance itself has panicked or violated an invariant. Such a failure
-    /// is reported directly, without further experiments.
+    timer: TimerCheck,
+    /// The argument of the user's generator of queries.
+    asker: ServiceClient,
+    /// The query after each entry in `log`, if the test has queries.
+    queries: Vec<Bytes>,
+    /// Whether the reference instance itself has failed a check. Such a failure is reported
+    /// directly, without further experiments.
     is_broken: bool,
     random: Rng,
 }
@@ -112,13 +121,16 @@ impl<'a, M: StateMachine + 'static> Audit<'a, M> {
             reference,
             log: Vec::new(),
             replies: Vec::new(),
+            timer: TimerCheck::default(),
+            asker: ServiceClient::new(0, Rng::with_seed(seed).fork()),
+            queries: Vec::new(),
             is_broken: false,
             random: Rng::with_seed(seed),
         }
     }
 
     /// Applies the newly committed entries to the reference instance. Panics to end the run if
-    /// `apply` or an invariant fails.
+    /// `apply` or a check of that instance fails.
     pub(super) fn follow(&mut self, sim: &Sim) {
         while let Some(entry) = sim.committed(self.log.len() as u64 + 1) {
             self.log.push(entry.clone());
@@ -127,7 +139,7 @@ impl<'a, M: StateMachine + 'static> Audit<'a, M> {
             let checked = match replies {
                 Ok(replies) => {
                     self.replies.extend(replies);
-                    self.service.check_invariants(&self.reference)
+                    self.check_reference()
                 }
                 Err(why) => Err(format!("`apply` fails at entry {index}: {why}")),
             };
@@ -137,6 +149,30 @@ impl<'a, M: StateMachine + 'static> Audit<'a, M> {
                 std::panic::resume_unwind(Box::new(why + &self.last_commands(index)));
             }
         }
+    }
+
+    /// Checks the reference instance, which has just applied the last entry of `log`.
+    fn check_reference(&mut self) -> Result<(), String> {
+        self.service.check_invariants(&self.reference)?;
+        let last = self.log.len() - 1;
+        let entry = &self.log[last];
+        let cause = match &entry.payload {
+            Payload::Command(command) if is_upgrade(command) => Cause::Upgrade,
+            Payload::Command(_) => Cause::Timer,
+            _ => Cause::Other,
+        };
+        // If the state cannot name its deadline, the leader stops with a better message.
+        if let Ok(deadline) = self.reference.deadline() {
+            self.timer.on_entry(cause, entry.time, deadline)?;
+        }
+        if let Some((_, command)) = call(entry)
+            && let Reply::Session(SessionReply::Done(reply)) = &self.replies[last]
+        {
+            self.asker.history.push((command.clone(), reply.clone()));
+        }
+        let query = self.service.run_query(&self.reference, &mut self.asker)?;
+        self.queries.extend(query);
+        Ok(())
     }
 
     /// Runs the experiments after the simulation has ended with the result `ran`. If the simulation
@@ -290,6 +326,9 @@ impl<'a, M: StateMachine + 'static> Audit<'a, M> {
                 self.service.check_invariants(&restored)?;
                 let both = [&mut before, &mut restored];
                 self.service.compare(both, Order::IsIgnored)?;
+                let recent = last.saturating_sub(COMPARED_QUERIES)..last;
+                let queries = self.queries.get(recent).unwrap_or_default();
+                (self.service).compare_answers([&before, &restored], queries)?;
                 self.advance(&mut restored, end)?;
                 self.service.check_invariants(&restored)?;
                 let both = [&mut after, &mut restored];

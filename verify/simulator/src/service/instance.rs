@@ -3,19 +3,30 @@
 use std::rc::Rc;
 
 use biglock::node::{Applier, ApplyResult, FrozenSnapshot, Job, Reply};
+use biglock::typed::TypedError;
 use biglock::{Entry, Outside, Position, Snapshot, SnapshotHead, StateMachine, Time};
 use biglock_spec::panics::catch;
 use bytes::Bytes;
 
+use crate::workload::ServiceClient;
+
 type Invariant<M> = Box<dyn Fn(&M)>;
 type Comparison<M> = Box<dyn Fn(&M, &M) -> bool>;
 type Description = Box<dyn Fn(&[u8], &[u8]) -> String>;
+type NextQuery = Box<dyn Fn(&mut ServiceClient) -> Result<Bytes, TypedError>>;
+
+/// Generates encoded queries, and answers them.
+pub(super) struct Queries<M> {
+    pub(super) next: NextQuery,
+    pub(super) answer: fn(&M, &[u8]) -> Result<Vec<u8>, TypedError>,
+}
 
 /// The user's callbacks for creating, checking and comparing state machines.
 pub(super) struct Service<M> {
     pub(super) new: Rc<dyn Fn() -> M>,
     pub(super) invariants: Vec<Invariant<M>>,
     pub(super) same_state: Option<Comparison<M>>,
+    pub(super) queries: Option<Queries<M>>,
     /// Formats a command and its reply for a failure report.
     pub(super) describe: Description,
 }
@@ -49,6 +60,7 @@ impl<M: StateMachine + 'static> Service<M> {
             new,
             invariants: Vec::new(),
             same_state: None,
+            queries: None,
             describe: Box::new(move |command, reply| {
                 let check = program().command_check();
                 let typed = check.and_then(|check| check.describe(command, reply));
@@ -74,6 +86,41 @@ impl<M: StateMachine + 'static> Service<M> {
                 "the invariant fails after entry {}: {why}",
                 instance.applied
             )
+        })
+    }
+
+    /// Generates a query, if the test has any, and checks that `instance` answers it.
+    pub(super) fn run_query(
+        &self,
+        instance: &Instance<M>,
+        client: &mut ServiceClient,
+    ) -> Result<Option<Bytes>, String> {
+        let run = |queries: &Queries<M>| {
+            let query = (queries.next)(client)?;
+            (queries.answer)(instance.applier.machine(), &query).map(|_| query)
+        };
+        let query = self.queries.as_ref().map(run).transpose();
+        query.map_err(|why| format!("a query fails after entry {}: {why}", instance.applied))
+    }
+
+    /// Compares the answers of two instances that have applied the same entries.
+    pub(super) fn compare_answers(
+        &self,
+        both: [&Instance<M>; 2],
+        queries: &[Bytes],
+    ) -> Result<(), String> {
+        let Some(Queries { answer, .. }) = &self.queries else {
+            return Ok(());
+        };
+        let at = both[0].applied;
+        queries.iter().try_for_each(|query| {
+            match both.map(|it| answer(it.applier.machine(), query)) {
+                [Ok(one), Ok(other)] if are_permutations(&one, &other) => Ok(()),
+                [Ok(_), Ok(_)] => Err(format!("the answers to a query differ after entry {at}")),
+                [Err(why), _] | [_, Err(why)] => {
+                    Err(format!("a query fails after entry {at}: {why}"))
+                }
+            }
         })
     }
 
@@ -162,7 +209,7 @@ impl<M: StateMachine> Instance<M> {
 
     /// The time of the next deadline. Its command may differ between correct instances, because
     /// only the leader's enters the log.
-    fn deadline(&mut self) -> Result<Option<Time>, String> {
+    pub(super) fn deadline(&mut self) -> Result<Option<Time>, String> {
         let next = catch(|| self.applier.next_deadline())?.map_err(|why| why.to_string())?;
         Ok(next.map(|(time, _)| time))
     }

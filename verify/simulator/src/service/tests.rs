@@ -3,6 +3,7 @@
 
 mod locks;
 mod timers;
+mod typed;
 
 use std::collections::BTreeSet;
 use std::process::Command;

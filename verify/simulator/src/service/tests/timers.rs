@@ -16,8 +16,9 @@ const EXPIRE: &[u8] = b"expire";
 #[derive(Clone, Copy, PartialEq)]
 enum Variant {
     Correct,
-    /// Correct, but a deadline is always due, so the log never stops growing.
+    /// Correct, but each expiry sets a new deadline, so the log never stops growing.
     Ticks,
+    StaysDue,
     /// Does not rebuild its cached deadline from a snapshot.
     ForgetsTheDeadline,
     FailsToNameIt,
@@ -35,7 +36,15 @@ impl StateMachine for Leases {
     fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
         if command == EXPIRE {
             let expired = self.expiries.extract_if(.., |_, expiry| *expiry <= at.time);
-            self.expired += expired.count();
+            let limit = if self.variant == Variant::StaysDue {
+                0
+            } else {
+                usize::MAX
+            };
+            self.expired += expired.take(limit).count();
+            if self.variant == Variant::Ticks {
+                self.expiries.insert(0, at.time + Duration::from_nanos(1));
+            }
         } else {
             let expiry = at.time + Duration::from_millis(200);
             self.expiries.insert(command[0], expiry);
@@ -46,7 +55,6 @@ impl StateMachine for Leases {
 
     fn next_deadline(&mut self) -> Result<Option<(Time, Bytes)>, BoxError> {
         match self.variant {
-            Variant::Ticks => Ok(Some((Time::ZERO, EXPIRE.into()))),
             Variant::FailsToNameIt => Err("no index".into()),
             _ => Ok(self.earliest.map(|time| (time, EXPIRE.into()))),
         }
@@ -103,6 +111,15 @@ fn a_deadline_that_a_restore_forgets_is_named() {
     for part in ["`restore` does not set it", "`next_deadline` differs"] {
         assert!(failure.message.contains(part), "{failure}");
     }
+}
+
+#[test]
+fn a_timer_that_stays_due_fails() {
+    let failure = run(&test_of(Variant::StaysDue), 1).unwrap_err();
+    assert!(
+        failure.message.starts_with("the timer stays due"),
+        "{failure}"
+    );
 }
 
 #[test]
