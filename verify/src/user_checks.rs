@@ -32,7 +32,8 @@
 //! # Searches and counts
 //!
 //! To find simple bugs quickly, the checker first allows only 1 preemption (forced thread switch)
-//! per execution, and then 2. The *main search* follows, with no preemption bound, and only its
+//! per execution, and then 2. These searches are samples, because loom skips some interleavings
+//! even within the bound. The *main search* follows, with no preemption bound, and only its
 //! executions count towards the golden file.
 //!
 //! If a different Biglock release stored a count in the golden file, a mismatch only prints a note,

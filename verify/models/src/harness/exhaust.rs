@@ -12,7 +12,7 @@ use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 use tracing::subscriber::Interest;
 
 use super::waits::{self, Wait};
-use super::{MAX_PREEMPTIONS, Model, Search, Until, execute, finer, locked, mode, stages};
+use super::{Model, Search, Until, execute, finer, locked, mode, stages};
 use crate::checker;
 
 /// Loom's limit on scheduling points per execution, set higher than any model needs. Loom panics if
@@ -38,8 +38,8 @@ pub struct Found {
 }
 
 /// Searches every interleaving of `model`, for every combination of its choices. With
-/// `preemption_bound`, searches only interleavings with at most that many preemptions, to show what
-/// such a bound would miss. `progress` is called periodically with the number of executions.
+/// `preemption_bound`, searches only some interleavings with at most that many preemptions, to show
+/// what such a bound would miss. `progress` is called periodically with the number of executions.
 ///
 /// # Panics
 /// If an execution breaks a property, blocks for ever, or leaves a thread behind. The panic happens
@@ -201,7 +201,7 @@ impl Combinations {
 
     /// Whether the model has asked for a preemption bound.
     pub(crate) fn is_bounded(&self) -> bool {
-        self.search.is_bounded.load(Ordering::Relaxed)
+        self.search.bound.get().is_some()
     }
 
     /// The number of executions of all searches so far.
@@ -214,7 +214,7 @@ impl Combinations {
     fn complete(&self, explores: bool) -> Option<u64> {
         let (model, search, progress) = (self.model, self.search.clone(), self.progress.clone());
         let last_execution = self.last_execution;
-        let own_bound = self.is_bounded().then_some(MAX_PREEMPTIONS);
+        let own_bound = self.search.bound.get().map(|bound| *bound as usize);
         exhaust(self.preemption_bound.or(own_bound), move || {
             let execution = search.executions.fetch_add(1, Ordering::Relaxed) + 1;
             if execution.is_multiple_of(2048) {
@@ -231,8 +231,8 @@ impl Combinations {
     }
 }
 
-/// Runs `body` in every interleaving, or in those with at most `preemption_bound` preemptions.
-/// Returns loom's iteration count, or `None` if loom did not report completion.
+/// Runs `body` in every interleaving, or in some of those with at most `preemption_bound`
+/// preemptions. Returns loom's iteration count, or `None` if loom did not report completion.
 pub fn exhaust(
     preemption_bound: Option<usize>,
     body: impl Fn() + Send + Sync + 'static,

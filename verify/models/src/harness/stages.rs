@@ -95,7 +95,9 @@ pub(crate) fn advice() -> Option<String> {
         _ if stage.bound.is_none() && stage != Stage::default() => {
             return Some("the main search is complete. Late timeouts or replies follow.".into());
         }
-        Some(bound) => format!("the search with a preemption bound of {bound} is complete"),
+        Some(bound) => {
+            format!("a sample of the interleavings with up to {bound} preemptions has passed")
+        }
         None => "no search is complete yet".into(),
     };
     Some(format!("{state}. {SMALLER}"))

@@ -39,7 +39,7 @@ const DESIGNED_LIMITS: [(&str, Extent); 9] = [
     ("the search ends with the callers", Extent::OnePhase),
     (NOT_COMPARED, Extent::OnePhase),
     ("the threads of a small node run in one", Extent::CaseList),
-    ("the search tries at most two preemptions", Extent::Bounded),
+    ("the search samples the interleavings", Extent::Bounded),
     ("the client cannot start all the threads", Extent::Bounded),
     ("a fixed sample of random scenarios", Extent::Sample),
 ];

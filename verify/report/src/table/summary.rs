@@ -338,12 +338,12 @@ mod tests {
     #[test]
     fn a_model_with_a_preemption_bound_is_counted_apart() {
         let mut rows = [row("a", "threads"), row("b", "threads")];
-        let limit = "the search tries at most two preemptions";
+        let limit = "the search samples the interleavings";
         rows[1].bounds.insert(limit.into(), 1);
         let expected = [
             "1 of 1 model holds in every interleaving: 50,000 executions, no bound.",
             "1 of 1 model holds within the stated bounds: 50,000 executions.",
-            "    Here, the search tries at most two preemptions.",
+            "    Here, the search samples the interleavings.",
         ];
         assert_eq!(verdict(&rows, false), expected);
     }
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn each_bound_is_claimed_only_for_the_models_that_have_it() {
         let limits = [
-            "the search tries at most two preemptions",
+            "the search samples the interleavings",
             "the client cannot start all the threads that it wants",
         ];
         let rows = limits.map(|limit| ModelRow {
@@ -361,7 +361,7 @@ mod tests {
         let expected = [
             "2 of 2 models hold within the stated bounds: 100,000 executions.",
             "    In 1 of these 2 models, the client cannot start all the threads that it wants.",
-            "    In 1 of these 2 models, the search tries at most two preemptions.",
+            "    In 1 of these 2 models, the search samples the interleavings.",
         ];
         assert_eq!(verdict(&rows, false), expected);
     }

@@ -161,7 +161,7 @@ fn print_partial(Outcome { test, progress, .. }: &Outcome) {
     }
     let bound = match progress.depth {
         Depth::Complete => String::new(),
-        Depth::Preemptions(bound) => format!(" Preemption bound: {bound}."),
+        Depth::Preemptions(bound) => format!(" Sampled with a preemption bound of {bound}."),
         Depth::FirstExecutions => format!(" Bound: {LAST_RESORT} executions per scenario."),
     };
     let executions = many(progress.executions, "execution");

@@ -2,7 +2,7 @@
 //!
 //! Loom interleaves the critical sections and the conflicting file operations. It searches a short
 //! race completely. A long one can have millions of interleavings, so the default run tries those
-//! with at most two preemptions, and `--all` searches some of them completely.
+//! with a preemption bound of 2, and `--all` searches some of them completely.
 //!
 //! | module | content |
 //! |---|---|
@@ -29,7 +29,7 @@ use self::states::*;
 use super::STORAGE;
 use super::workload::pass;
 use crate::checker;
-use crate::harness::{Model, Size, apart, unrecorded};
+use crate::harness::{Model, Preemptions, Size, apart, unrecorded};
 use crate::world::World;
 
 /// Each row has a name, a scope, the number of threads to start, the groups of states, the end of
@@ -98,7 +98,7 @@ fn choose_race(
         apart(move || cases::plan(&world, &states, has_jobs, scope))
     });
     if scope == Scope::Long {
-        world.run.bound_preemptions();
+        world.run.bound_preemptions(Preemptions::Two);
     }
     race(world, &cases[world.run.choose(cases.len())]);
 }

@@ -29,7 +29,7 @@ use self::program::{
 use self::system::{DEADLINE, Fault};
 use super::process::CLUSTER;
 use super::{CHECKED, HOST, UDP};
-use crate::harness::Model;
+use crate::harness::{Model, Preemptions};
 use crate::world::{World, block_on};
 
 /// `threads` counts the callers. The client starts further threads of its own.
@@ -229,10 +229,10 @@ const DOES_WITHOUT: &str = "all calls run although a thread cannot be started";
 /// By this time, a request from time zero no longer holds back later calls.
 const GAP_END: Time = Time::from_millis(10);
 
-/// Limits the search to two preemptions. A bound applies only from the next combination of choices
-/// on, so this adds a first combination that runs on one schedule.
+/// Limits the search to three preemptions. A bound applies only from the next combination of
+/// choices on, so this adds a first combination that runs on one schedule.
 fn bounded(world: &World) -> &World {
-    world.run.bound_preemptions();
+    world.run.bound_preemptions(Preemptions::Three);
     if world.choose([true, false]) {
         loom::skip_branch();
     }
