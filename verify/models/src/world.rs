@@ -431,7 +431,7 @@ impl World {
 
     /// The leader of `term`.
     pub fn leader_of(&self, term: u64) -> Option<NodeId> {
-        self.facts().invariants.cluster.leader_of(Term(term))
+        self.decisions().invariants.cluster.leader_of(Term(term))
     }
 
     /// Tells the specification that `leader` won the election of `term`, with votes from itself and
@@ -456,7 +456,7 @@ impl World {
 
     /// The candidate that `voter` voted for in `term`, according to the messages sent so far.
     pub fn vote_of(&self, voter: u64, term: u64) -> Option<NodeId> {
-        self.facts()
+        self.output_of(voter)
             .votes
             .get(&(Term(term), NodeId(voter)))
             .copied()
@@ -464,18 +464,22 @@ impl World {
 
     /// The highest log index that `node` has acknowledged to the leader of `term`.
     pub fn acked_index(&self, node: u64, term: u64) -> u64 {
-        let acked = &self.facts().acked;
+        let acked = &self.output_of(node).acked;
         acked.get(&(Term(term), NodeId(node))).copied().unwrap_or(0)
     }
 
     /// The number of disk writes that `node` has made.
     pub fn writes(&self, node: u64) -> u64 {
-        self.facts().writes.get(&NodeId(node)).copied().unwrap_or(0)
+        self.disk_of(node)
+            .writes
+            .get(&NodeId(node))
+            .copied()
+            .unwrap_or(0)
     }
 
     /// The number of AppendEntries, with or without entries, that `node` has sent.
     pub fn heartbeats(&self, node: u64) -> u64 {
-        self.facts()
+        self.output_of(node)
             .heartbeats
             .get(&NodeId(node))
             .copied()
@@ -485,12 +489,12 @@ impl World {
     /// The number of messages and failure detector probes that the nodes from [`World::node`] have
     /// sent.
     pub(crate) fn transmissions(&self) -> u64 {
-        self.facts().transmissions
+        self.outputs().transmissions
     }
 
     /// The number of AppendEntries replies that have been sent to `node`.
     pub fn answers(&self, node: u64) -> u64 {
-        self.facts()
+        self.outputs()
             .answers
             .get(&NodeId(node))
             .copied()
@@ -499,13 +503,13 @@ impl World {
 
     /// The number of snapshot chunks that `node` has sent from its snapshot files.
     pub fn chunks(&self, node: u64) -> u64 {
-        let files = &self.facts().files;
+        let files = &self.output_of(node).files;
         files.get(&NodeId(node)).map_or(0, |(_, sent)| *sent)
     }
 
     /// The attempt number in the latest pre-vote request that `node` has sent.
     pub fn attempt_of(&self, node: u64) -> u64 {
-        self.facts().attempts[&NodeId(node)]
+        self.output_of(node).attempts[&NodeId(node)]
     }
 
     /// Records that the shutdown of this node has returned. From now on, none of its threads may
@@ -528,7 +532,7 @@ impl World {
     /// Removes and returns the messages from node `from` that the fake network has queued, such as
     /// those sent before the model's threads started. The caller decides when to deliver them.
     pub fn held(&self, from: u64) -> Vec<Message> {
-        let held = &mut self.facts().held;
+        let held = &mut self.output_of(from).held;
         held.extract_if(.., |message| message.from == NodeId(from))
             .collect()
     }
@@ -542,7 +546,7 @@ impl World {
 
     /// The content of a node's disk.
     pub fn disk(&self, node: u64) -> Stored {
-        self.facts().disks[&NodeId(node)].clone()
+        self.disk_of(node).disks[&NodeId(node)].clone()
     }
 
     /// Builds an AppendEntries whose entries follow `prev`. The sender is a leader that the model
@@ -687,7 +691,7 @@ impl World {
     /// If the node refuses the read or cannot complete it.
     pub fn read(&self, node: &NodeThreads, outside: &mut Outside) -> Result<(), ReadError> {
         let (who, awaited) = Responder::promise();
-        let needed = self.facts().known_committed();
+        let needed = self.decisions().known_committed();
         node.read(outside, who)?;
         awaited.wait(outside).expect("every read is answered")?;
         let status = node.status(outside);
@@ -698,7 +702,7 @@ impl World {
     /// The number of times that `node` has applied `command`.
     pub fn ran(&self, node: u64, command: &'static str) -> u64 {
         let command = Bytes::from_static(command.as_bytes());
-        let ran = &self.facts().ran;
+        let ran = &self.output_of(node).ran;
         ran.get(&(NodeId(node), command)).copied().unwrap_or(0)
     }
 
@@ -727,6 +731,8 @@ impl World {
         self.run.finally(Box::new(check));
     }
 
+    /// Loom does not see this access, so a method that shows facts to a model must use one of the
+    /// accessors in `evidence.rs` instead.
     fn facts(&self) -> MutexGuard<'_, Facts> {
         self.facts.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -51,7 +51,8 @@ struct Leader {
 }
 
 impl Leader {
-    fn new(world: &World, room: u64) -> Leader {
+    /// `room` is `None` if the follower has so much that it has sent no report.
+    fn new(world: &World, room: Option<u64>) -> Leader {
         let store = KvStore::new();
         let spec = NodeSpec::new(1, 2).instant().machine(store.clone());
         let (node, outside) = (world.leader(spec, 1), &mut Outside::claim("start"));
@@ -72,7 +73,9 @@ impl Leader {
             results: Arc::default(),
         };
         leader.commit(outside);
-        leader.node.receive(outside, leader.report(room));
+        if let Some(room) = room {
+            leader.node.receive(outside, leader.report(room));
+        }
         leader
     }
 
@@ -117,7 +120,7 @@ impl Leader {
 
 /// The follower has room for one of two commands, and repeats its report before it has either.
 fn shared(world: &World) {
-    let leader = Leader::new(world, 1024);
+    let leader = Leader::new(world, Some(1024));
     for (name, sequence) in [("the first caller", 1), ("the second caller", 2)] {
         leader.spawn(name, move |it, outside| it.call(outside, name, sequence));
     }
@@ -135,7 +138,7 @@ fn shared(world: &World) {
 
 /// Two attempts at one command race with a report that starts or ends the shortage.
 fn duplicate(world: &World) {
-    let (before, after) = world.choose([(0, 1 << 20), (1 << 20, 0)]);
+    let (before, after) = world.choose([(Some(0), 1 << 20), (Some(1 << 20), 0), (None, 0)]);
     let leader = Leader::new(world, before);
     leader.spawn("caller", |it, outside| {
         it.call(outside, "caller", 1);

@@ -9,7 +9,7 @@ use super::fakes::Commands;
 impl World {
     /// The committed entries from `first` on, with their indexes.
     pub(crate) fn committed_from(&self, first: u64) -> Vec<(u64, Entry)> {
-        let facts = self.facts();
+        let facts = self.decisions();
         let entries = facts.invariants.committed.entries(first..=u64::MAX);
         entries
             .map(|(index, entry)| (index, entry.clone()))
@@ -34,12 +34,12 @@ impl World {
 
     /// The highest commit index that any node has had.
     pub(crate) fn commit_index(&self) -> u64 {
-        self.facts().known_committed()
+        self.decisions().known_committed()
     }
 
     /// The latest committed membership, or the initial members if no change has been committed.
     pub(crate) fn committed_members(&self) -> Members {
-        let facts = self.facts();
+        let facts = self.decisions();
         let entries = facts.invariants.committed.entries(1..=u64::MAX);
         let changes = entries.filter_map(|(_, entry)| match &entry.payload {
             Payload::Members(members) => Some(members),

@@ -5,6 +5,8 @@
 //! considers such steps independent, and might try only the harmless order, so this module marks
 //! them as conflicting. That adds no executions where a lock already orders the steps.
 
+use std::sync::MutexGuard;
+
 use biglock::lock::sync::is_exploring;
 use biglock::raft::{Raft, RoleKind};
 use biglock::{HardState, NodeId, Position};
@@ -45,11 +47,45 @@ impl World {
             self.run.conflict(("disk", node)).touch();
         }
         let decides = now.decided.0 && !before.decided.0 || now.decided.1 > before.decided.1;
-        for &other in facts.claims.keys().filter(|_| facts.claims.len() > 1) {
+        for &other in facts.claims.keys() {
             if other == node || decides {
                 self.run.conflict(("claims", other)).touch();
             }
         }
+    }
+
+    /// Lets a model inspect what `node` has sent or applied. During a race, loom then tries that
+    /// before and after each such step of the node.
+    pub(super) fn output_of(&self, node: u64) -> MutexGuard<'_, Facts> {
+        self.run.order_output(NodeId(node));
+        self.facts()
+    }
+
+    /// Like `output_of`, for all nodes.
+    pub(super) fn outputs(&self) -> MutexGuard<'_, Facts> {
+        let facts = self.facts();
+        facts
+            .claims
+            .keys()
+            .for_each(|node| self.run.order_output(*node));
+        facts
+    }
+
+    /// Like `output_of`, for the node's disk.
+    pub(super) fn disk_of(&self, node: u64) -> MutexGuard<'_, Facts> {
+        if self.run.is_racing() {
+            self.run.conflict(("disk", NodeId(node))).touch();
+        }
+        self.facts()
+    }
+
+    /// Like `output_of`, for the elections and commits of all nodes.
+    pub(super) fn decisions(&self) -> MutexGuard<'_, Facts> {
+        let facts = self.facts();
+        for &node in facts.claims.keys().filter(|_| self.run.is_racing()) {
+            self.run.conflict(("claims", node)).touch();
+        }
+        facts
     }
 
     /// Called before each disk write, so that loom tries the write both before and after any

@@ -208,6 +208,7 @@ impl Transport for ModelWire {
         for message in messages {
             {
                 let _machine = self.machine.lock();
+                self.world.run.order_output(self.node);
                 let mut facts = self.world.facts();
                 if !facts.alive(self.node, self.boot) {
                     return;
@@ -248,6 +249,7 @@ impl Transport for ModelWire {
     }
 
     fn check_process(&self, _: &Outside, _: ProcessCheck) {
+        self.world.run.order_output(self.node);
         self.world.facts().transmissions += 1;
     }
 
@@ -296,6 +298,7 @@ impl StateMachine for Commands {
 
 impl StateMachine for ModelMachine {
     fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
+        self.world.run.order_output(self.node);
         let mut facts = self.world.facts();
         // A crashed node's threads keep running in the model, so do not check what they apply.
         if facts.alive(self.node, self.boot) {

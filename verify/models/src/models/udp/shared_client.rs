@@ -23,8 +23,8 @@ use biglock_udp::{Client, ClientConfig, ClientError};
 use self::futures::{detach, dropped_future, dropped_late};
 use self::node::Node;
 use self::program::{
-    BATCH, IN_DOUBT, NO_THREAD, NOT_SENT, Past, Program, REFUSED, RESENT, STARVED, STRANGER, Scope,
-    Started, TWO_LANES,
+    BATCH, EXPIRED, IN_DOUBT, NO_THREAD, NOT_SENT, Past, Program, REFUSED, RESENT, STARVED,
+    STRANGER, Scope, Started, TWO_LANES,
 };
 use self::system::{DEADLINE, Fault};
 use super::process::CLUSTER;
@@ -89,6 +89,13 @@ pub(crate) const MODELS: &[Model] = &[
         property: "a command that has timed out never runs after its caller's next command",
         goals: &[CHECKED, TWO_LANES, FENCED],
         body: |world| late_command(bounded(world)),
+        ..SHARED
+    },
+    Model {
+        name: "shared-client-expiry",
+        property: "a late reply from an expired session does not end the session that follows it",
+        goals: &[CHECKED, TWO_LANES, EXPIRED],
+        body: |world| expiry(bounded(world)),
         ..SHARED
     },
     Model {
@@ -314,6 +321,22 @@ fn late_command(world: &World) {
         }
         program.call(&client, 3);
     });
+    program.finally(client, Scope::Exit, assert_session_closed);
+}
+
+/// Commands 1 and 2 find the session expired, on a lane each. Command 3 opens the next session,
+/// perhaps before command 1 has its reply.
+fn expiry(world: &World) {
+    let (program, client) = Program::new(world, Past::BlockingCall, 2);
+    program.expire_sessions();
+    for (name, commands) in [("caller 1", 1..=1), ("caller 2", 2..=3)] {
+        program.caller(&client, name, move |program, client| {
+            for number in commands {
+                program.pass(program.system.clock.now() + GAP_END.since(Time::ZERO));
+                program.call(&client, number);
+            }
+        });
+    }
     program.finally(client, Scope::Exit, assert_session_closed);
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use biglock::node::Responder;
+use biglock::node::{NodeThreads, Responder};
 use biglock::{Outside, Payload, Stopped};
 use biglock_udp::codec::{AnswerDigest, AnyAsk, CallOutcome, Notice, Outcome, QueryId, WatchPoll};
 use bytes::Bytes;
@@ -37,6 +37,15 @@ pub(crate) const MODELS: &[Model] = &[
         ..UDP
     },
     Model {
+        name: "udp-watch-slices",
+        property: "a command between two slices of a pass over the watches causes a notice",
+        rules: &["wake-up", "transport"],
+        threads: 2,
+        goals: &[NOTICED],
+        body: slices,
+        ..UDP
+    },
+    Model {
         name: "udp-watch-stop",
         property: "a pass over the watches never sees half a batch, even while the node stops",
         threads: 3,
@@ -53,6 +62,10 @@ const PASS_RUNS: &str = "the pass runs before the stop";
 const PASS_CANCELLED: &str = "the stop cancels the pass";
 
 const LISTENER: u64 = 5;
+
+/// The time that a slow query takes, and the rest that follows it.
+const WORK: Duration = Duration::from_millis(1);
+const REST: Duration = WORK.saturating_mul(9);
 
 /// The request IDs of the listener and of the poll that races.
 const LISTEN_XID: u64 = 100;
@@ -87,8 +100,8 @@ fn take_notices(client: &mut Client) -> Vec<Notice> {
     replies.map(decode).collect()
 }
 
-fn watch_constant(client: &mut Client) {
-    let outcomes: Vec<CallOutcome> = decode(client.call(poll(CONSTANT, &answer(CONSTANT))));
+fn watch(client: &mut Client, query: &'static [u8], known: &Bytes) {
+    let outcomes: Vec<CallOutcome> = decode(client.call(poll(query, known)));
     assert_eq!(outcomes, [CallOutcome::Unchanged]);
 }
 
@@ -104,7 +117,7 @@ fn propose(process: &Process, outside: &mut Outside, commands: usize) {
 fn registration(world: &World) {
     let mut client = listening_client(world);
     if world.choose([false, true]) {
-        watch_constant(&mut client);
+        watch(&mut client, CONSTANT, &answer(CONSTANT));
     }
     client.request(POLL_XID, &poll(COUNT, &count_reply(0)));
     let process = client.net.process(1);
@@ -145,8 +158,7 @@ fn registration(world: &World) {
 /// A client's first poll has been answered, and its listener arrives while a command is applied.
 fn new_listener(world: &World) {
     let (mut client, _) = Client::of_leader(world, config(1, false));
-    let outcomes: Vec<CallOutcome> = decode(client.call(poll(COUNT, &count_reply(0))));
-    assert_eq!(outcomes, [CallOutcome::Unchanged]);
+    watch(&mut client, COUNT, &count_reply(0));
     client.request(LISTEN_XID, &AnyAsk::Listen { listener: LISTENER });
     let process = client.net.process(1);
     (process.record().arrived).extend(client.net.in_flight.drain(..));
@@ -180,28 +192,72 @@ fn new_listener(world: &World) {
     });
 }
 
+fn pass_time(node: &NodeThreads, time: Duration) {
+    let monitor = node.monitor();
+    monitor.tick(&mut Outside::claim("time"), monitor.clock().now() + time);
+}
+
+/// Makes each query take `WORK`, which fills a slice of a pass.
+fn slow_down_queries(process: &Process) {
+    let node = process.node.clone();
+    process.record().on_user_code = Some(Arc::new(move |code, _| {
+        if code == UserCode::Reader {
+            pass_time(&node, WORK);
+        }
+    }));
+}
+
+/// A pass rests after the first of its two queries. The rest ends while a command changes the
+/// answer to that query.
+fn slices(world: &World) {
+    let mut client = listening_client(world);
+    let (process, outside) = (client.net.process(1), &mut Outside::caller());
+    watch(&mut client, COUNT, &count_reply(0));
+    watch(&mut client, b"second", &answer(b"second"));
+    slow_down_queries(&process);
+    let no_op = (Payload::Noop, Responder::promise().0);
+    (process.node.propose(outside, [no_op]).1).expect("the node leads");
+    while process.apply() {}
+    process.record().on_user_code = None;
+    process.register_locks();
+    let (applier, leader) = (process.clone(), process.node.clone());
+    world.thread("apply", move |outside| {
+        propose(&applier, outside, 1);
+        while applier.apply() {}
+    });
+    world.thread("time", move |_| pass_time(&leader, REST));
+    world.finally_with(move |world| {
+        let (node, outside) = (&process.node, &mut Outside::claim("leader"));
+        let is_rest_due = node.monitor().enter(outside, "read the timer", |state| {
+            state.upkeep_due().is_some_and(|due| due <= state.now())
+        });
+        if is_rest_due {
+            node.leader_turn(outside).expect("the node runs");
+        }
+        while process.apply() {}
+        client.net.pass(Duration::ZERO);
+        client.exchange();
+        let expected = [Notice::Changed(vec![QueryId::of(COUNT)])];
+        assert!(
+            take_notices(&mut client) == expected,
+            "a watch misses a change"
+        );
+        world.reached(NOTICED);
+        node.stop(outside, Stopped::Shutdown);
+    });
+}
+
 /// The rest between two passes ends while the apply thread runs a batch of two commands, and the
 /// node stops.
 fn stop(world: &World) {
-    const WORK: Duration = Duration::from_millis(1);
     let mut client = listening_client(world);
     let (process, outside) = (client.net.process(1), &mut Outside::caller());
     // `register_locks` adds one holder.
     let holders = Arc::strong_count(&process.node) + 1;
-    watch_constant(&mut client);
+    watch(&mut client, CONSTANT, &answer(CONSTANT));
 
     // The pass after the first command takes time, so the pass after the second one has to wait.
-    let node = process.node.clone();
-    let pass_time = move |time| {
-        let monitor = node.monitor();
-        monitor.tick(&mut Outside::claim("time"), monitor.clock().now() + time);
-    };
-    let slowly = pass_time.clone();
-    process.record().on_user_code = Some(Arc::new(move |code, _| {
-        if code == UserCode::Reader {
-            slowly(WORK);
-        }
-    }));
+    slow_down_queries(&process);
     for _ in 0..2 {
         propose(&process, outside, 1);
         while process.apply() {}
@@ -227,7 +283,7 @@ fn stop(world: &World) {
         },
     );
     world.thread("leader", move |outside| {
-        pass_time(9 * WORK);
+        pass_time(&leader, REST);
         let _ = leader.leader_turn(outside);
     });
     world.thread("shutdown", move |outside| {

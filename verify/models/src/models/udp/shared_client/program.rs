@@ -31,6 +31,7 @@ pub(super) const TWO_LANES: &str = "two lanes are in use";
 pub(super) const BATCH: &str = "two commands leave in one batch";
 pub(super) const RESENT: &str = "the rest of a batch is resent";
 pub(super) const STARVED: &str = "a call fails for lack of a thread";
+pub(super) const EXPIRED: &str = "a command finds its session expired";
 pub(super) const STRANGER: &str = "a lane's reply comes from another cluster";
 
 /// What the client has done before the race.
@@ -71,6 +72,7 @@ struct Ledger {
     /// The tags of the clusters that have answered reads.
     clusters: BTreeSet<u8>,
     is_closing: bool,
+    has_expired: bool,
 }
 
 #[derive(Clone)]
@@ -110,7 +112,7 @@ impl Program {
     ) -> (Program, Client) {
         config.insecure = true;
         set_spawn_limit(Some(threads));
-        let system = FakeSystem::new();
+        let system = FakeSystem::new(world.run.clone());
         let client = Client::over(config, system.for_client()).expect("the config is valid");
         system.network().monitor = Arc::downgrade(client.monitor());
         world.run.register_lock(client.monitor().clone());
@@ -222,6 +224,11 @@ impl Program {
         locked(&self.ledger).is_closing = true;
     }
 
+    pub(super) fn expire_sessions(&self) {
+        locked(&self.ledger).has_expired = true;
+        self.system.network().nodes[0].sessions = Default::default();
+    }
+
     fn check_cause(&self, number: u8, error: &ClientError) {
         let (ledger, now) = (locked(&self.ledger), self.system.clock.now());
         let (has_cause, goal) = match error {
@@ -232,6 +239,7 @@ impl Program {
                     matches!(heard, LastResponse::NotSent).then_some(NOT_SENT),
                 ),
             },
+            ClientError::SessionExpired => (ledger.has_expired, Some(EXPIRED)),
             ClientError::Closed => (ledger.is_closing, Some(REFUSED)),
             ClientError::Thread(_) => (self.has_entered(NO_THREAD), Some(STARVED)),
             _ => (false, None),

@@ -21,7 +21,7 @@ use loom::thread::{self, Thread};
 
 use super::node::{self, Node, commands_of};
 use crate::harness::conflicts::Conflict;
-use crate::harness::locked;
+use crate::harness::{Run, locked};
 use crate::models::udp::network::CLIENT;
 use crate::models::udp::process::{CLUSTER, RECEIVE_BUFFER, address};
 use crate::places::assert_unlocked;
@@ -61,6 +61,7 @@ pub(super) struct Network {
 }
 
 pub(super) struct FakeSystem {
+    run: Arc<Run>,
     pub(super) clock: Clock,
     network: Mutex<Network>,
     /// Makes loom try each order of the requests and the changes of the clock.
@@ -74,10 +75,11 @@ pub(super) struct FakeSystem {
 }
 
 impl FakeSystem {
-    pub(super) fn new() -> Arc<FakeSystem> {
+    pub(super) fn new(run: Arc<Run>) -> Arc<FakeSystem> {
         let mut network = Network::default();
         network.nodes.push(Node::new(10));
         Arc::new(FakeSystem {
+            run,
             clock: Clock::manual(),
             network: Mutex::new(network),
             order: Conflict::default(),
@@ -87,7 +89,16 @@ impl FakeSystem {
         })
     }
 
+    /// Lets a model use the network. Loom then tries that before and after each request.
     pub(super) fn network(&self) -> MutexGuard<'_, Network> {
+        if self.run.is_racing() {
+            self.order.touch();
+        }
+        self.unordered()
+    }
+
+    /// For the fakes in this file, which order their own steps.
+    fn unordered(&self) -> MutexGuard<'_, Network> {
         locked(&self.network)
     }
 
@@ -107,7 +118,11 @@ impl FakeSystem {
 
     /// Advances the clock, and wakes the client's threads that are due.
     pub(super) fn tick(&self, to: Time) {
-        let monitor = self.network().monitor.upgrade().expect("the client exists");
+        let monitor = self
+            .unordered()
+            .monitor
+            .upgrade()
+            .expect("the client exists");
         monitor.tick(&mut Outside::claim("time"), to);
         // A lane reads the clock without the client's lock.
         self.order.touch();
@@ -116,12 +131,15 @@ impl FakeSystem {
     /// Changes every answer of the node, and calls `on_notice` if the node then sends a notice.
     pub(super) fn change_answers(&self, on_notice: impl FnOnce()) {
         self.order.begin_step();
-        let notice = self.network().nodes[0].change_answers();
+        let notice = self.unordered().nodes[0].change_answers();
         // Lock even without a notice, so that the harness sees when this step has run.
         let _lock = self.listener_times_out.lock();
         let Some(notice) = notice else { return };
-        let socket = self.network().listener.expect("the listener has a socket");
-        self.network().send(socket, &notice);
+        let socket = self
+            .unordered()
+            .listener
+            .expect("the listener has a socket");
+        self.unordered().send(socket, &notice);
         self.listener_woken.notify_all();
         on_notice();
     }
@@ -159,7 +177,7 @@ struct Loan(Arc<FakeSystem>);
 impl Loan {
     fn open_socket(&self) -> LaneSocket {
         assert_unlocked("opens a socket");
-        let sockets = &mut self.0.network().sockets;
+        let sockets = &mut self.0.unordered().sockets;
         sockets.push(VecDeque::new());
         LaneSocket {
             socket: Box::new(Socket(AssertUnwindSafe(self.0.clone()), sockets.len() - 1)),
@@ -223,7 +241,7 @@ impl Datagrams for Socket {
         if is_ordered {
             self.0.order.begin_step();
         }
-        let mut network = self.0.network();
+        let mut network = self.0.unordered();
         let fault = network.fault.filter(|(command, _)| {
             self.0.clock.now() < DEADLINE && commands_of(&request.ask).contains(command)
         });
@@ -242,7 +260,7 @@ impl Datagrams for Socket {
     }
 
     fn receive_now(&self, buffer: &mut [u8]) -> Option<Received> {
-        let datagram = self.0.network().sockets[self.1].pop_front()?;
+        let datagram = self.0.unordered().sockets[self.1].pop_front()?;
         buffer[..datagram.len()].copy_from_slice(&datagram);
         Some((datagram.len(), address(node::ID.0), None))
     }
@@ -257,16 +275,16 @@ impl ClientDatagrams for Socket {
     /// least, because each retry before that would multiply the executions.
     fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
         assert_unlocked("receives");
-        if self.0.network().listener == Some(self.1) {
+        if self.0.unordered().listener == Some(self.1) {
             let mut times_out = self.0.listener_times_out.lock();
-            while !*times_out && self.0.network().sockets[self.1].is_empty() {
+            while !*times_out && self.0.unordered().sockets[self.1].is_empty() {
                 self.0.listener_woken.wait(&mut times_out, None);
             }
             return (self.receive_now(buffer)).ok_or(io::ErrorKind::TimedOut.into());
         }
         self.receive_now(buffer).ok_or_else(|| {
-            self.0.network().waits += 1;
-            assert!(self.0.network().waits < MAX_WAITS, "a call does not end");
+            self.0.unordered().waits += 1;
+            assert!(self.0.unordered().waits < MAX_WAITS, "a call does not end");
             self.0.tick(DEADLINE.max(self.0.clock.now() + wait));
             io::ErrorKind::TimedOut.into()
         })
@@ -288,7 +306,7 @@ struct Resolver {
 impl HostLookups for Resolver {
     fn begin(&self, name: &NodeAddress) {
         assert_unlocked("resolves a host name");
-        self.system.network().lookups += 1;
+        self.system.unordered().lookups += 1;
         let mut running = self.name.lock();
         *running = Some(name.clone());
         self.begun.notify_all();
