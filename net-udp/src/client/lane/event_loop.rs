@@ -85,7 +85,9 @@ impl Io {
     /// reply is due, but sends no further attempt or fragment.
     fn await_last_reply(&mut self, exchange: &mut Exchange<'_>) -> End {
         while let Some(wait) = exchange.wait_for_last_reply(self.now()) {
-            if let Some(burst) = self.receive(exchange, wait.max(SHORTEST_WAIT))
+            if let Some(address) = self.socket.next_closed_port() {
+                exchange.on_closed_port(self.now(), address);
+            } else if let Some(burst) = self.receive(exchange, wait.max(SHORTEST_WAIT))
                 && let Some(outcome) = exchange.on_burst(self.now(), burst)
             {
                 return End::Answered(outcome);
