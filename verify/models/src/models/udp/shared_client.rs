@@ -95,7 +95,7 @@ pub(crate) const MODELS: &[Model] = &[
         name: "shared-client-expiry",
         property: "a late reply from an expired session does not end the session that follows it",
         goals: &[CHECKED, TWO_LANES, EXPIRED],
-        body: |world| expiry(bounded(world)),
+        body: expiry,
         ..SHARED
     },
     Model {
@@ -324,16 +324,23 @@ fn late_command(world: &World) {
     program.finally(client, Scope::Exit, assert_session_closed);
 }
 
-/// Commands 1 and 2 find the session expired, on a lane each. Command 3 opens the next session,
-/// perhaps before command 1 has its reply.
+/// Commands 1 and 2 have found the session expired, and ask for their outcomes on a lane each.
+/// Command 3 opens the next session, perhaps before the lane of command 1 has finished.
 fn expiry(world: &World) {
-    let (program, client) = Program::new(world, Past::BlockingCall, 2);
+    let (program, client) = Program::new(world, Past::BlockingCall, 0);
     program.expire_sessions();
-    for (name, commands) in [("caller 1", 1..=1), ("caller 2", 2..=3)] {
+    let threads = client.manual_threads();
+    let next_job = || threads.take_job().expect("a request is due");
+    let futures = [1, 2].map(|number| program.start(&client, number));
+    next_job().run();
+    for (name, future) in ["caller 1", "caller 2"].into_iter().zip(futures) {
+        let inquiry = next_job();
         program.caller(&client, name, move |program, client| {
-            for number in commands {
-                program.pass(program.system.clock.now() + GAP_END.since(Time::ZERO));
-                program.call(&client, number);
+            let goes_on = future.0 == 2;
+            inquiry.run();
+            program.finish(future);
+            if goes_on {
+                program.call(&client, 3);
             }
         });
     }
