@@ -30,6 +30,7 @@ impl Content {
     }
 
     /// Adds what a walk has visited between two of its totals.
+    #[inline]
     pub(super) fn add_difference(&mut self, before: Content, after: Content) {
         self.add(after.hash.wrapping_sub(before.hash));
         self.filled += after.filled - before.filled;

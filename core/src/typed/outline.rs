@@ -14,11 +14,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::hash::{BuildHasherDefault, Hasher};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::checksum::{Name, Tally, Walked, walk};
+use super::checksum::{Name, Summary, Tally, Walked, walk};
 use super::content::Content;
 use super::limits::{Part, decode_traced};
 use super::round_trip::Comparison;
@@ -26,6 +27,7 @@ use super::round_trip::Comparison;
 /// The parts that occur in a value, by their [paths](super::checksum).
 #[derive(Default)]
 pub(super) struct Outline {
+    pub(super) summary: Summary,
     pub(super) content: Content,
     /// The type's name for each path and number of fields.
     tuples: BTreeMap<(u64, usize), Name>,
@@ -33,11 +35,31 @@ pub(super) struct Outline {
     variants: BTreeMap<(u64, u32), Variant>,
     variant_count: usize,
     /// The fields and the leaves.
-    places: BTreeMap<u64, Place>,
+    places: ByPath<Place>,
     /// For each struct or variant with named fields, the offset of its first occurrence.
     struct_offsets: BTreeMap<u64, usize>,
     /// The current [offset](Part).
     offset: usize,
+}
+
+/// Commands wait for the outline of a state, which needs a lookup for each of its fields.
+#[allow(clippy::disallowed_types, reason = "its hasher is not random")]
+type ByPath<T> = std::collections::HashMap<u64, T, BuildHasherDefault<PathHasher>>;
+
+/// A path is already a hash.
+#[derive(Default)]
+struct PathHasher(u64);
+
+impl Hasher for PathHasher {
+    #[inline]
+    fn write(&mut self, path: &[u8]) {
+        self.0 = u64::from_ne_bytes(path.try_into().expect("a path is a u64"));
+    }
+
+    #[inline]
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -62,8 +84,14 @@ struct Place {
 }
 
 impl Tally for Outline {
+    #[inline]
     fn add(&mut self, term: u64) {
+        self.summary.add(term);
         self.content.add(term);
+    }
+
+    fn skip(&mut self, field: Name) {
+        self.summary.skip(field);
     }
 
     fn tuple(&mut self, path: u64, name: Name, length: usize) {
@@ -95,14 +123,17 @@ impl Tally for Outline {
         self.leaf(path, "str", |content| content.display(path, text));
     }
 
+    #[inline]
     fn begin_item(&mut self) -> u64 {
         self.content.begin_item()
     }
 
+    #[inline]
     fn end_item(&mut self, begun: u64) {
         self.content.end_item(begun);
     }
 
+    #[inline(always)]
     fn field(
         &mut self,
         path: u64,
@@ -110,15 +141,13 @@ impl Tally for Outline {
         name: Name,
         walk: impl FnOnce(&mut Self) -> Walked,
     ) -> Walked {
-        let first = if name.is_empty() {
-            (self.offset, Part::Unnamed)
-        } else {
-            let offset = self.struct_offsets.entry(of).or_insert(self.offset);
-            (*offset, Part::Field(name))
+        let part = match name {
+            "" => Part::Unnamed,
+            name => Part::Field(name),
         };
-        let before = self.content;
+        let (offset, before) = (self.offset, self.content);
         walk(self)?;
-        self.record(path, of, first, before);
+        self.record(path, of, (offset, part), before);
         Ok(())
     }
 }
@@ -139,12 +168,18 @@ impl Outline {
     }
 
     /// Records a field or leaf, which has everything that was visited since the total `before`.
-    fn record(&mut self, path: u64, owner: u64, first: (usize, Part), before: Content) {
-        let place = self.places.entry(path).or_insert(Place {
-            first,
-            owner,
-            count: 0,
-            content: Content::default(),
+    #[inline]
+    fn record(&mut self, path: u64, owner: u64, mut first: (usize, Part), before: Content) {
+        let place = self.places.entry(path).or_insert_with(|| {
+            if let (offset, Part::Field(_)) = &mut first {
+                *offset = *self.struct_offsets.entry(owner).or_insert(*offset);
+            }
+            Place {
+                first,
+                owner,
+                count: 0,
+                content: Content::default(),
+            }
         });
         place.count += 1;
         place.content.add_difference(before, self.content);

@@ -38,7 +38,7 @@ fn misread<T>(why: impl std::fmt::Display) -> Result<T, String> {
 
 /// An encoded value that has yet to be checked.
 pub(super) struct Encoded {
-    /// The value starts at `start`, and there is spare capacity for a seal.
+    /// The value starts at `start`.
     pub(super) bytes: Vec<u8>,
     start: usize,
     original: Option<Summary>,
@@ -52,6 +52,21 @@ impl Encoded {
             start: head.len(),
             original: walk(value),
         })
+    }
+
+    /// Encodes `value` and takes its outline, so that the check does not need the original. To
+    /// visit the value only twice, it does not measure the length first.
+    pub(super) fn with_outline(value: &impl Serialize) -> Result<(Encoded, Outline), String> {
+        let (mut bytes, start) = (Vec::new(), 0);
+        codec::try_append(&mut bytes, value)?;
+        let outline: Option<Outline> = walk(value);
+        let original = outline.as_ref().map(|outline| outline.summary);
+        let encoded = Encoded {
+            bytes,
+            start,
+            original,
+        };
+        Ok((encoded, outline.unwrap_or_default()))
     }
 
     /// Encodes and checks `value`. Also returns the checksum of its decoded copy.

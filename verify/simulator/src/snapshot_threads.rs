@@ -196,7 +196,8 @@ impl Machine {
         let (written, failure) = (written.map_err(|why| frozen.explain(why)), frozen.failure());
         self.report(context, Thread::Snapshot, move |shared, now| {
             if let Some(failure) = failure {
-                shared.stop(biglock::Stopped::StateMachineFailed(failure));
+                shared.fail_snapshot(now, failure);
+                return shared.take_work();
             }
             let written = written
                 .map(|(length, stored)| shared.choose_snapshot_length(head.last, length, stored));

@@ -68,7 +68,7 @@ impl NodeThreads {
         guard.disarm();
         self.run_section(outside, "finish a snapshot", |state, now| {
             if let Some(failure) = failure {
-                state.stop(Stopped::StateMachineFailed(failure));
+                return state.fail_snapshot(now, failure);
             }
             let written = written
                 .map(|(length, stored)| state.choose_snapshot_length(head.last, length, stored));

@@ -116,6 +116,48 @@ fn the_log_preserves_the_state_across_a_restart() {
     }
 }
 
+/// The same state, which the snapshot thread also encodes.
+#[derive(Default, Serialize, Deserialize)]
+struct FrozenOrder(Order);
+
+impl State for FrozenOrder {
+    type Command = SetPaid;
+
+    fn apply(&mut self, at: Applied, command: SetPaid) {
+        self.0.apply(at, command);
+    }
+
+    fn freeze(&self) -> Option<FrozenOrder> {
+        let is_paid = self.0 == Order::Paid;
+        Some(FrozenOrder(if is_paid { Order::Paid } else { Order::Open }))
+    }
+}
+
+#[test]
+fn a_failed_check_on_the_snapshot_thread_leaves_no_file_and_permits_the_next_snapshot() {
+    fn check<S: State<Command = SetPaid> + Default + 'static>() {
+        let directory = tempfile::tempdir().unwrap();
+        let storage = open_or_create(directory.path(), 1).unwrap();
+        let node = alone(storage, Typed::<S>::default()).unwrap();
+        let node = node.node();
+        set_paid(node, true);
+        let refused = node.snapshot().unwrap_err();
+        assert!(
+            matches!(refused, Stopped::SnapshotAbandoned(_)),
+            "{refused}"
+        );
+        assert!(refused.to_string().contains("`Order::Paid`"), "{refused}");
+        let mut files = std::fs::read_dir(&directory).unwrap().map(Result::unwrap);
+        assert!(!files.any(|file| file.file_name().to_string_lossy().contains("snapshot")));
+
+        set_paid(node, false);
+        tick(node, 100_000);
+        node.snapshot().unwrap();
+    }
+    check::<Order>();
+    check::<FrozenOrder>();
+}
+
 #[test]
 fn snapshots_resume_by_themselves_once_the_value_is_gone() {
     let (mut config, transport) = (config(1, 1), LocalNetwork::new().transport(1));

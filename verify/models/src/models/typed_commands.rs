@@ -7,6 +7,7 @@ use biglock::node::{Decided, NodeThreads, Reply, Responder};
 use biglock::raft::{Body, Payload, StateVersion};
 use biglock::typed::{self, Command, State, Typed, TypedError};
 use biglock::{Applied, Bytes, Outside, Stopped, codec};
+use biglock_spec::snapshot_files::SnapshotFiles;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::harness::{Model, Topic};
@@ -37,7 +38,15 @@ pub const MODELS: &[Model] = &[
         property: "a state that would decode as another one gets no snapshot, which fails its caller and not its node",
         threads: 3,
         goals: &["refused"],
-        body: unencodable,
+        body: |world| unencodable(world, false),
+        ..TYPED
+    },
+    Model {
+        name: "typed-unencodable-file",
+        property: "a check that fails on the snapshot thread fails the snapshot's caller and not its node",
+        threads: 4,
+        goals: &["refused"],
+        body: |world| unencodable(world, true),
         ..TYPED
     },
 ];
@@ -117,13 +126,16 @@ type Outcome = Arc<Mutex<Option<Bytes>>>;
 
 impl Leader<Sum<2>> {
     fn new(world: &World) -> Self {
-        Leader::of(world, Typed::<Sum<1>>::default().followed_by())
+        Leader::of(world, Typed::<Sum<1>>::default().followed_by(), false)
     }
 }
 
 impl<S: State + 'static> Leader<S> {
-    fn of(world: &World, state: Typed<S>) -> Self {
-        let spec = NodeSpec::new(1, 2).stored(1, vec![noop(1)]).instant_disk();
+    fn of(world: &World, state: Typed<S>, has_files: bool) -> Self {
+        let mut spec = NodeSpec::new(1, 2).stored(1, vec![noop(1)]).instant_disk();
+        if has_files {
+            spec = spec.snapshot_files(&SnapshotFiles::default());
+        }
         let node = world.leader(spec.machine(state.clone()).typed(), 2);
         let world = world.clone();
         let leader = Leader { world, node, state };
@@ -252,13 +264,18 @@ fn upgrade(world: &World) {
 }
 
 /// One caller asks for a snapshot of a state that does not survive encoding, while another proposes
-/// a command.
-fn unencodable(world: &World) {
-    let leader = Leader::of(world, Typed::new(Order::Paid));
+/// a command. If the node `has_files`, its snapshot thread does the check.
+fn unencodable(world: &World, has_files: bool) {
+    let leader = Leader::of(world, Typed::new(Order::Paid), has_files);
     let command = leader.propose("caller", sealed(&Add(1)));
     world.thread_with(&leader.node, "apply", |_, node, outside| {
         node.apply_turn(outside).expect("the node runs");
     });
+    if has_files {
+        world.thread_with(&leader.node, "snapshot", |_, node, outside| {
+            node.snapshot_turn(outside).expect("the node runs");
+        });
+    }
     world.thread_with(&leader.node, "operator", |world, node, outside| {
         let (caller, taken) = Responder::promise();
         node.snapshot(outside, caller).expect("the node runs");

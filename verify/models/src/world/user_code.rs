@@ -1,9 +1,10 @@
 //! Wraps a user's monitors and state machines, so that a model can record and check what they do.
 
+use std::io::{self, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use biglock::lock::{Guarded, Monitor, Observer, Outside, Step};
-use biglock::{Applied, Bookmark, BoxError, NodeId, RestoreError, StateMachine, Time};
+use biglock::{Applied, Bookmark, BoxError, FrozenState, NodeId, RestoreError, StateMachine, Time};
 use biglock_verify_report::diagram::FIRST_MONITOR;
 use bytes::Bytes;
 
@@ -174,6 +175,11 @@ impl StateMachine for JudgedMachine {
         Ok(self.with_index(&snapshot))
     }
 
+    fn try_freeze(&mut self) -> Result<Box<dyn FrozenState>, BoxError> {
+        let frozen = self.call(|machine| machine.try_freeze())?;
+        Ok(Box::new(WithIndex(self.with_index(&[]), frozen)))
+    }
+
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         let Some((last, inner)) = snapshot.split_first_chunk() else {
             return Err(RestoreError::new("no snapshot of a model's"));
@@ -181,5 +187,15 @@ impl StateMachine for JudgedMachine {
         self.call(|machine| machine.restore(inner))?;
         self.last = u64::from_be_bytes(*last);
         Ok(())
+    }
+}
+
+/// A user's frozen state, after the prefix of [`JudgedMachine::with_index`].
+struct WithIndex(Bytes, Box<dyn FrozenState>);
+
+impl FrozenState for WithIndex {
+    fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()> {
+        output.write_all(&self.0)?;
+        self.1.write_to(output)
     }
 }
