@@ -4,7 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use biglock::typed::{self, Command, Queryable, State, Typed, TypedError};
+use biglock::typed::{self, Command, Operation, Queryable, State, Typed, TypedError};
 use bytes::Bytes;
 use thiserror::Error;
 
@@ -92,14 +92,8 @@ impl<S: State> TypedClient<S> {
     /// If there is no reply. [`TypedClientError::may_have_run`] shows whether the command may have
     /// run.
     pub fn call(&self, command: &S::Command) -> Result<Reply<S>, TypedClientError> {
-        Mode::block(|mode| {
-            self.run(
-                mode,
-                Kind::Command,
-                typed::encode(command),
-                decode_reply::<S>,
-            )
-        })
+        let (command, decode) = (typed::encode(command), typed::decode_reply::<S::Command>);
+        Mode::block(|mode| self.run(mode, Kind::Command, command, decode))
     }
 
     /// The async version of [`call`](TypedClient::call).
@@ -108,10 +102,30 @@ impl<S: State> TypedClient<S> {
     where
         S: 'static,
     {
-        let command = typed::encode(command);
-        self.client.command_future(|client, mode| {
-            Self::from(client).run(mode, Kind::Command, command, decode_reply::<S>)
-        })
+        self.command_future(typed::encode(command), typed::decode_reply::<S::Command>)
+    }
+
+    /// Like [`call`](TypedClient::call), for an [`Operation`] with its own result type.
+    ///
+    /// # Errors
+    /// See [`call`](TypedClient::call).
+    pub fn call_op<O>(&self, operation: O) -> Result<O::Output, TypedClientError>
+    where
+        O: Operation<S::Command, Reply<S>>,
+    {
+        let command = typed::encode(&operation.into_request());
+        Mode::block(|mode| self.run(mode, Kind::Command, command, typed::reply_of::<_, O>))
+    }
+
+    /// The async version of [`call_op`](TypedClient::call_op).
+    #[track_caller]
+    pub fn call_op_async<O>(&self, operation: O) -> ClientFuture<O::Output, TypedClientError>
+    where
+        S: 'static,
+        O: Operation<S::Command, Reply<S>, Output: 'static>,
+    {
+        let command = typed::encode(&operation.into_request());
+        self.command_future(command, typed::reply_of::<_, O>)
     }
 
     /// Like [`TypedNode::upgrade`](typed::TypedNode::upgrade).
@@ -130,9 +144,7 @@ impl<S: State> TypedClient<S> {
         S: 'static,
     {
         let request = Ok(typed::encode_upgrade(S::VERSION));
-        self.client.command_future(|client, mode| {
-            Self::from(client).run(mode, Kind::Command, request, typed::decode_upgrade)
-        })
+        self.command_future(request, typed::decode_upgrade)
     }
 
     /// Returns a clone with another timeout; see [`Client::with_timeout`].
@@ -159,6 +171,20 @@ impl<S: State> TypedClient<S> {
         &self.client
     }
 
+    #[track_caller]
+    fn command_future<T: 'static>(
+        &self,
+        command: Result<Bytes, TypedError>,
+        decode: fn(&[u8]) -> Result<T, TypedError>,
+    ) -> ClientFuture<T, TypedClientError>
+    where
+        S: 'static,
+    {
+        self.client.command_future(move |client, mode| {
+            Self::from(client).run(mode, Kind::Command, command, decode)
+        })
+    }
+
     /// Starts an encoded call. Whoever polls the future decodes the result.
     fn run<T>(
         &self,
@@ -173,10 +199,6 @@ impl<S: State> TypedClient<S> {
 }
 
 type Reply<S> = <<S as State>::Command as Command>::Reply;
-
-fn decode_reply<S: State>(reply: &[u8]) -> Result<Reply<S>, TypedError> {
-    typed::decode_reply::<S::Command>(reply)
-}
 
 impl<S: Queryable> TypedClient<S> {
     /// Runs a linearizable query on any node; see [`Client::read`]. The nodes need a
@@ -205,6 +227,40 @@ impl<S: Queryable> TypedClient<S> {
     pub fn watch(&self, query: S::Query) -> Watch<S::Answer, TypedClientError> {
         let query = typed::encode_query::<S>(&query);
         let decode = |answer: Bytes| Ok(typed::decode_answer::<S>(&answer)?);
+        Watch::new(&self.client, move || Ok(query.clone()?), decode)
+    }
+
+    /// Like [`query`](TypedClient::query), for an [`Operation`] with its own result type.
+    ///
+    /// # Errors
+    /// See [`query`](TypedClient::query).
+    pub fn query_op<O>(&self, operation: O) -> Result<O::Output, TypedClientError>
+    where
+        O: Operation<S::Query, S::Answer>,
+    {
+        let query = typed::encode_query::<S>(&operation.into_request());
+        Mode::block(|mode| self.run(mode, Kind::Read, query, typed::answer_of::<S, O>))
+    }
+
+    /// The async version of [`query_op`](TypedClient::query_op).
+    pub fn query_op_async<O>(&self, operation: O) -> ClientFuture<O::Output, TypedClientError>
+    where
+        S: 'static,
+        O: Operation<S::Query, S::Answer, Output: 'static>,
+    {
+        let query = typed::encode_query::<S>(&operation.into_request());
+        let decode: fn(&[u8]) -> _ = typed::answer_of::<S, O>;
+        (self.client)
+            .future(move |client, mode| Self::from(client).run(mode, Kind::Read, query, decode))
+    }
+
+    /// Like [`watch`](TypedClient::watch), for an [`Operation`] with its own result type.
+    pub fn watch_op<O>(&self, operation: O) -> Watch<O::Output, TypedClientError>
+    where
+        O: Operation<S::Query, S::Answer>,
+    {
+        let query = typed::encode_query::<S>(&operation.into_request());
+        let decode = |answer: Bytes| Ok(typed::answer_of::<S, O>(&answer)?);
         Watch::new(&self.client, move || Ok(query.clone()?), decode)
     }
 }
