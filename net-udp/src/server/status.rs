@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use biglock::Outside;
 
 use super::Server;
-use crate::authentication::Keys;
-use crate::codec::{self, Details, LookupStatus, Report, STATUS_DATAGRAM};
+use crate::codec::{self, Details, Report, STATUS_DATAGRAM};
 
 impl Server {
     /// Answers a status request. The reply is never larger than the request, which prevents traffic
@@ -20,22 +19,7 @@ impl Server {
             let encoded = codec::encode_port(buffer, link.cluster, link.id, port);
             (encoded, "probe port")
         } else if codec::asks_for_lookups(request) {
-            let keys = link
-                .keys
-                .as_ref()
-                .map(Keys::fingerprints)
-                .unwrap_or_default();
-            let unresolved = link.enter(outside, "list unresolved names", |state| {
-                // A node needs only its peers' names. Behind a NAT, its own may never resolve.
-                let of_peers = state.addresses.host_names();
-                let names = state
-                    .lookups
-                    .unresolved()
-                    .filter(|name| of_peers.contains(name));
-                let names = names.take(LookupStatus::MAX_NAMES);
-                names.map(ToString::to_string).collect()
-            });
-            let status = LookupStatus { keys, unresolved };
+            let status = link.lookup_status(outside);
             let encoded = codec::encode_lookups(buffer, link.cluster, link.id, &status);
             (encoded, "lookup status")
         } else if codec::asks_for_details(request) {

@@ -1,18 +1,16 @@
 //! The flags with which `status` and `ready` find their node, and the query of that node.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use biglock::NodeId;
-use biglock_udp::codec::LookupStatus;
-use biglock_udp::internals::query_lookups;
-use biglock_udp::{Details, Keys, NodeAddress, Report, find_node, query_details_with_keys};
+use biglock_udp::internals::{Answers, query_lookups, this_machine};
+use biglock_udp::{Keys, NodeAddress, find_node, query_details_with_keys};
 
 use crate::node::settings::{NodeOptions, toml_file};
 use crate::value_parsers::{self, Servers};
-use crate::{environment, shell, this_machine};
+use crate::{environment, shell};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Flags {
@@ -94,24 +92,6 @@ pub struct OneNode {
     takes_keys_from_variable: bool,
     /// Whether the flags or the file allow plain text.
     pub insecure: bool,
-}
-
-/// A node's replies to the status queries.
-pub struct Answers {
-    /// The IP address that has replied.
-    pub at: SocketAddr,
-    pub report: Report,
-    pub details: Details,
-    /// `None` if the node was not asked.
-    pub lookups: Option<LookupStatus>,
-}
-
-impl Answers {
-    /// The fingerprints of the node's keys, if it was asked for them.
-    pub fn fingerprints(&self) -> Option<Vec<String>> {
-        let keys = &self.lookups.as_ref()?.keys;
-        Some(keys.iter().map(ToString::to_string).collect())
-    }
 }
 
 impl OneNode {

@@ -3,21 +3,15 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
-use biglock::{Clock, DiskCondition, NoLeader, Status};
+use anyhow::Context;
+use biglock::Clock;
+use biglock_udp::internals::Answers;
+use biglock_udp::internals::readiness::{self, PATIENCE};
 use biglock_udp::{Client, ClientConfig, Keys};
 
 use crate::client::pause;
-use crate::errors::Negative;
-use crate::one_node::{self, Answers, OneNode};
-use crate::status::details;
+use crate::one_node::{self, OneNode};
 use crate::{access, value_parsers};
-
-/// How long a single check waits for each answer.
-const PATIENCE: Duration = Duration::from_secs(1);
-
-const PUBLISH_NAMES: &str = "a node's name must resolve before the node is ready; in Kubernetes, \
-    set `publishNotReadyAddresses` and `podManagementPolicy: Parallel`";
 
 /// Check that a node is a working member, for a readiness probe or a rolling restart
 ///
@@ -58,90 +52,13 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// A linearizable read at the node proves that it has caught up. Its own commit index would not,
-/// because the node or its leader may be cut off from the majority.
 fn check(node: &OneNode, keys: Option<&Keys>, wait: Duration) -> anyhow::Result<()> {
-    let before = node.query(keys, wait)?;
-    check_status(&before)?;
-    let id = before.report.status.id;
-    let mut config = ClientConfig::new(node.cluster, [(id, before.at)]);
-    (config.timeout, config.patience) = (wait, config.patience.max(2 * wait));
-    (config.keys, config.insecure) = (keys.cloned(), keys.is_none());
-    let has_caught_up = Client::connect(config)?.members_at(id).is_ok();
-    let after = node.query(keys, wait)?;
-    check_status(&after)?;
-    ensure!(has_caught_up, "{id} {}", why_behind(&after));
-    Ok(())
-}
-
-fn check_status(
-    Answers {
-        report,
-        details,
-        lookups,
-        ..
-    }: &Answers,
-) -> anyhow::Result<()> {
-    let Status {
-        id,
-        members,
-        learners,
-        no_leader,
-        ..
-    } = &report.status;
-    if let Some(disk) = &details.disk
-        && (disk.damaged || disk.condition == DiskCondition::Hung)
-    {
-        bail!(
-            "the disk of {id} {}",
-            details::disk(disk).replace('\n', "; ")
-        );
-    }
-    if members.is_empty() {
-        bail!("{id} waits to be added with `biglock members add`");
-    }
-    if let Some(why) = no_leader {
-        // A refusal matters more than the election that it prevents.
-        let refusals = report
-            .mismatches()
-            .filter(|_| !matches!(why, NoLeader::Mismatched(_)));
-        let why = String::from_iter(refusals.map(|it| format!("{it}; "))) + &why.to_string();
-        let names = lookups.as_ref().map(|it| it.unresolved.join(", "));
-        let cause = match names.filter(|names| !names.is_empty()) {
-            Some(names) => format!("it cannot resolve {names} ({PUBLISH_NAMES}); "),
-            None => String::new(),
-        };
-        bail!(Negative::NoLeader(format!(
-            "{id} has no leader: {cause}{why}"
-        )));
-    }
-    ensure!(
-        members.contains(id) || learners.contains(id),
-        "{id} is not a member: it was removed, or has not received the entry that adds it"
-    );
-    Ok(())
-}
-
-/// Explains why a node that knows a leader has not served a read.
-fn why_behind(
-    Answers {
-        report, details, ..
-    }: &Answers,
-) -> String {
-    let status = &report.status;
-    let (applied, snapshot) = (status.applied_index, status.last_snapshot.index);
-    match (
-        &details.status.receiving_snapshot,
-        status.commit_index.max(snapshot),
-    ) {
-        (Some(progress), _) => format!("is receiving {}", details::snapshot(progress)),
-        (None, known) if applied < known => {
-            format!("is still loading its state: it has applied {applied} of {known} entries")
-        }
-        _ => {
-            "could not confirm that it is up to date: it is still receiving the log, or it or its \
-              leader is cut off from the majority"
-                .into()
-        }
-    }
+    let read = |answers: &Answers| {
+        let id = answers.report.status.id;
+        let mut config = ClientConfig::new(node.cluster, [(id, answers.at)]);
+        (config.timeout, config.patience) = (wait, config.patience.max(2 * wait));
+        (config.keys, config.insecure) = (keys.cloned(), keys.is_none());
+        Ok(Client::connect(config)?.members_at(id).is_ok())
+    };
+    readiness::check(|| node.query(keys, wait), read)
 }

@@ -109,7 +109,7 @@ impl Admin<'_> {
     }
 
     pub(super) fn now(&self) -> Time {
-        self.client.shared().system.clock.now()
+        self.client.now()
     }
 
     /// The deadline for an operation that starts now.

@@ -8,7 +8,7 @@ use anyhow::ensure;
 use biglock_udp::NodeAddress;
 
 use super::settings::{Settings, StorageKind};
-use crate::this_machine;
+use biglock_udp::internals::this_machine;
 
 /// An election timeout of at least this length gets a warning: the user probably mistook the unit.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use biglock_udp::NodeAddress;
+use biglock_udp::internals::{Answers, text};
 use clap::error::ErrorKind::MissingRequiredArgument;
 use comfy_table::{Table, presets};
 use serde_json::json;
 
 use super::{Args, Json, details};
-use crate::one_node::{Answers, OneNode};
+use crate::one_node::OneNode;
 use crate::output::{note, print_line};
 use crate::{environment, errors};
 
@@ -118,7 +119,7 @@ fn summary(answers: &Answers) -> String {
             .iter()
             .map(|why| format!("no leader: {why}")),
     );
-    let disk = answers.details.disk.iter().map(details::disk);
+    let disk = answers.details.disk.iter().map(text::disk);
     parts.extend(
         disk.filter(|it| !it.is_empty())
             .map(|it| format!("disk: {it}")),

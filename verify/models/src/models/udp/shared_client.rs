@@ -17,7 +17,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-use biglock::Time;
+use biglock::{Outside, Time};
 use biglock_udp::{Client, ClientConfig, ClientError};
 
 use self::futures::{detach, dropped_future, dropped_late};
@@ -197,6 +197,13 @@ pub(crate) const MODELS: &[Model] = &[
         property: "an administrative request gets its answer beside a call, or beside close",
         goals: &[CHECKED, TWO_LANES, REFUSED],
         body: admin,
+        ..SHARED
+    },
+    Model {
+        name: "shared-client-admin-future",
+        property: "an async membership call ends beside close, or without a thread, and can be dropped",
+        goals: &[CHECKED, REFUSED, STARVED],
+        body: |world| admin_future(bounded(world)),
         ..SHARED
     },
     Model {
@@ -535,6 +542,29 @@ fn admin(world: &World) {
         _ => close_client(program, &client, false),
     });
     program.finally(client, Scope::Calls, assert_session_closed);
+}
+
+fn admin_future(world: &World) {
+    let (threads, is_dropped) = world.choose([(2, false), (2, true), (0, false)]);
+    let (program, client) = Program::new(world, Past::Nothing, threads);
+    program.caller(&client, "operator", move |program, client| {
+        // A model's thread must begin with a monitor, but this call begins with a new thread.
+        client.monitor().disturb(&mut Outside::caller());
+        let mut listed = client.members_async();
+        if is_dropped {
+            return drop(Pin::new(&mut listed).poll(&mut Context::from_waker(Waker::noop())));
+        }
+        match block_on(listed) {
+            Ok((members, leader)) => assert_eq!((members.len(), leader), (1, Some(node::ID))),
+            Err(ClientError::Closed) => program.world.reached(REFUSED),
+            Err(ClientError::Thread(_)) if threads == 0 => program.world.reached(STARVED),
+            Err(error) => panic!("an async membership call fails without a cause: {error}"),
+        }
+    });
+    program.caller(&client, "closer", |program, client| {
+        close_client(program, &client, false);
+    });
+    program.finally(client, Scope::Exit, assert_session_closed);
 }
 
 fn no_thread(world: &World) {

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use anyhow::{bail, ensure};
 use biglock::{Clock, NodeId, RoleKind, StatusDetails};
 use biglock_udp::Client;
+use biglock_udp::internals::{as_resolved_here, check_not_hidden, short_timeout};
 
-use super::{List, as_resolved_here, check_not_hidden, first_list, hint, list, pause, status_at};
+use super::{List, first_list, hint, list, pause};
 use crate::client::cluster::Cluster;
 use crate::output::{note, or_force};
 use crate::value_parsers::Peer;
@@ -28,7 +29,7 @@ pub(super) fn relocate(
         hint(cluster, "add", node)
     );
     check_not_hidden(addr, members)?;
-    let status = status_at(cluster, addr, members, cluster.short_timeout());
+    let status = client.status_at(addr, members, short_timeout(cluster.timeout()));
     let has_arrived = status.is_ok_and(|(_, status)| status.id == id);
     if !has_arrived && !force && members[&id].voter {
         check_majority_without(id, cluster, client, &listed)?;
@@ -64,7 +65,7 @@ fn check_majority_without(
     let begun = clock.now();
     loop {
         let elapsed = clock.now().since(begun);
-        if let Some((leader, details)) = ask_leader(cluster, &list(client)?) {
+        if let Some((leader, details)) = ask_leader(cluster, client, &list(client)?) {
             let has_replied = |id: &NodeId| {
                 let contact = details.followers.get(id).and_then(|it| it.last_contact);
                 *id == leader || contact.is_some_and(|time| time <= elapsed)
@@ -74,7 +75,7 @@ fn check_majority_without(
         if silent.len() <= tolerated {
             return Ok(());
         }
-        if elapsed >= cluster.short_timeout() {
+        if elapsed >= short_timeout(cluster.timeout()) {
             silent.remove(&moved);
             let names = Vec::from_iter(silent.iter().map(NodeId::to_string)).join(" and ");
             bail!(
@@ -87,12 +88,18 @@ fn check_majority_without(
 }
 
 /// Queries the leader, at its listed address or else at those in `--servers`.
-fn ask_leader(cluster: &Cluster, (members, leader): &List) -> Option<(NodeId, StatusDetails)> {
+fn ask_leader(
+    cluster: &Cluster,
+    client: &Client,
+    (members, leader): &List,
+) -> Option<(NodeId, StatusDetails)> {
     let listed = members.get(leader.as_ref()?)?.address.map(Into::into);
     let configured = cluster.servers().into_iter().map(|server| server.addr);
     listed.into_iter().chain(configured).find_map(|address| {
-        let (at, status) = cluster.status(&address, cluster.short_timeout() / 2).ok()?;
+        let (at, status) = cluster
+            .status(&address, short_timeout(cluster.timeout()) / 2)
+            .ok()?;
         let is_leader = Some(status.id) == *leader && status.role == RoleKind::Leader;
-        Some((status.id, is_leader.then(|| cluster.details(at))??))
+        Some((status.id, is_leader.then(|| client.details_at(at))??))
     })
 }

@@ -4,8 +4,8 @@ use std::fmt::{Display, Write};
 use std::time::Duration;
 
 use biglock::MetricKind;
-use biglock_udp::{Details, Report};
-use serde_json::Value;
+
+use super::Answers;
 
 /// Formats the `biglock_up` metric. It is labelled with the node's address, because the node ID is
 /// unknown if the node does not reply.
@@ -18,9 +18,11 @@ pub fn up(address: &impl Display, has_answered: bool) -> String {
     )
 }
 
-/// Formats all of a node's metrics. Each has the node ID as a label, and also the address, because
-/// nodes of several clusters may have the same ID on one machine.
-pub fn page(address: &impl Display, report: &Report, details: &Details) -> anyhow::Result<String> {
+/// Formats a node's metrics, except for those whose value is not known. Each has the node ID as a
+/// label, and also the address, because nodes of several clusters may have the same ID on one
+/// machine.
+pub fn page(address: &impl Display, answers: &Answers, is_known: fn(&str) -> bool) -> String {
+    let (report, details) = (&answers.report, &answers.details);
     let mut page = Page {
         text: String::new(),
         labels: format!(
@@ -29,11 +31,16 @@ pub fn page(address: &impl Display, report: &Report, details: &Details) -> anyho
             report.status.id.0
         ),
     };
-    // Omit this counter, because the status reply does not carry it.
-    let is_known = |name: &str| name != "biglock_commands_skipped_total";
     for metric in details.metrics.all().filter(|metric| is_known(metric.name)) {
         page.add(metric.name, metric.help, metric.kind, [("", metric.value)]);
     }
+    let service = details.status.versions.as_ref().and_then(|it| it.service);
+    page.add(
+        "biglock_service_version",
+        "The version of the typed service that is in force.",
+        MetricKind::Gauge,
+        service.map(|version| ("", version.into())),
+    );
     let followers = &details.status.followers;
     let labels: Vec<String> = followers
         .keys()
@@ -65,21 +72,12 @@ pub fn page(address: &impl Display, report: &Report, details: &Details) -> anyho
         // Only a summary may have the label `quantile`. Its `_sum` and `_count` are optional.
         page.add("biglock_commit_seconds", help, "summary", quantiles);
     }
-    // Enumerate the transport counters through serde, so that new ones are exported automatically.
-    if let Value::Object(mut counters) = serde_json::to_value(report.counters)? {
-        // Serialization omits these two while they are 0, but Prometheus needs that sample to see
-        // their first increase.
-        for name in ["unauthenticated", "replayed"] {
-            counters.entry(name).or_insert(0.into());
-        }
-        for (name, count) in counters {
-            let help = format!("The counter `{name}` of the UDP transport.");
-            let name = format!("biglock_udp_{name}_total");
-            let count = count.as_f64().unwrap_or_default();
-            page.add(&name, &help, MetricKind::Counter, [("", count)]);
-        }
+    for (name, count) in report.counters.by_name() {
+        let help = format!("The counter `{name}` of the UDP transport.");
+        let name = format!("biglock_udp_{name}_total");
+        page.add(&name, &help, MetricKind::Counter, [("", count as f64)]);
     }
-    Ok(page.text)
+    page.text
 }
 
 struct Page {

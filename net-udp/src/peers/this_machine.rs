@@ -1,8 +1,17 @@
 //! Finds out which IP addresses belong to this machine.
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use biglock_udp::internals::is_on_interface;
+/// Whether a network interface of this machine has the address `ip`. Binding a socket would be no
+/// test, because Linux binds any address if `ip_nonlocal_bind` is set.
+///
+/// # Errors
+/// If the system does not list its interfaces.
+pub(crate) fn is_on_interface(ip: IpAddr) -> io::Result<bool> {
+    let interfaces = if_addrs::get_if_addrs()?;
+    Ok(interfaces.iter().any(|it| it.ip() == ip.to_canonical()))
+}
 
 /// Whether `ip` is known to be an address of this machine.
 pub fn has(ip: IpAddr) -> bool {
@@ -36,7 +45,7 @@ pub fn is_hidden_from(
 
 /// Returns the source IP address that this machine would use to reach `other`, or `None` if `other`
 /// is local or has no route. Connecting a UDP socket sends no packets.
-pub fn address_towards(other: SocketAddr) -> Option<IpAddr> {
+pub(crate) fn address_towards(other: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match other {
         _ if has(other.ip()) => return None,
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
