@@ -12,6 +12,7 @@ mod tests;
 
 pub use config::UdpConfig;
 pub use handle::UdpTransport;
+pub(crate) use handle::no_random;
 pub use lookups::Lookup;
 pub use process_checks::ProcessChecks;
 pub use receiver::Receiver;
