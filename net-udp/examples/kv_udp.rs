@@ -4,15 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::net::SocketAddr;
 
-use biglock::typed::{Command, Queryable, State, Typed, TypedNode};
-use biglock::{Applied, Config, MemoryStorage, NodeId};
-use biglock_udp::{ClientConfig, Keys, TypedClient, UdpConfig, UdpTransport, typed_reader};
+use biglock::Applied;
+use biglock::typed::{Command, Queryable, State, Typed};
+use biglock_udp::EmbeddedNode;
 use serde::{Deserialize, Serialize};
-
-/// The cluster number, which separates clusters that share a network.
-const CLUSTER: u64 = 1;
 
 /// The state: the number of votes for each name.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -55,47 +51,19 @@ fn main() -> Result<(), Box<dyn Error>> {
     if std::env::var_os("RUST_LOG").is_some() {
         tracing_subscriber::fmt::init();
     }
-    // In a real cluster, each node is a separate process, which reads a key file and is configured
-    // with the addresses of the others. In this example, the system chooses the ports.
-    let keys = Keys::generate()?;
-    let mut bound = Vec::new();
-    for id in 1..=3 {
-        let mut config = UdpConfig::new(NodeId(id), CLUSTER, "127.0.0.1:0".parse()?);
-        config.keys = Some(keys.clone());
-        bound.push((id, UdpTransport::bind(config)?));
-    }
-    let addresses = bound.iter().map(|(id, it)| (NodeId(*id), it.local_addr()));
-    let addresses: BTreeMap<NodeId, SocketAddr> = addresses.collect();
-
-    let mut nodes = BTreeMap::new();
-    for (id, transport) in bound {
-        let votes = Typed::new(Votes::default());
-        let transport = transport
-            .with_peers(addresses.clone())
-            .with_reader(typed_reader(votes.clone()));
-        // In-memory storage keeps the example simple. Use `biglock::DiskStorage` to survive
-        // crashes.
-        let node = TypedNode::start(
-            Config::new(id, 1..=3),
-            MemoryStorage::new(),
-            transport,
-            votes,
-        )?;
-        nodes.insert(NodeId(id), node);
-    }
-
-    let mut config = ClientConfig::new(CLUSTER, addresses);
-    config.keys = Some(keys);
+    // These nodes share a process, and keep their data in memory. The example `votes` shows how to
+    // deploy durable ones.
+    let nodes = EmbeddedNode::start_local_cluster(3, Typed::<Votes>::default)?;
     // Each call runs exactly once, even if datagrams are lost or the leader stops.
-    let client = TypedClient::<Votes>::connect(config)?;
+    let client = nodes[0].client();
     let vote = Vote("Ada".into());
     for _ in 0..3 {
         println!("Ada has {}", client.call(&vote)?);
     }
     let (_, leader) = client.client().members()?;
-    if let Some(leader) = leader.and_then(|id| nodes.remove(&id)) {
-        println!("stopping the leader: {}", leader.node().status());
-        leader.node().shutdown()?;
+    if let Some(leader) = leader.map(|id| nodes[id.0 as usize - 1].node()) {
+        println!("stopping the leader: {}", leader.status());
+        leader.shutdown()?;
     }
     println!("Ada has {}", client.call(&vote)?);
     // A linearizable read, which any node can answer.

@@ -1,27 +1,16 @@
-//! A service that counts votes, with all that a deployment needs: a first start, keys, logging, a
-//! clean shutdown, and a second version. `docs/guide.md` explains it.
-//!
-//! `VOTES_NODES` lists the addresses of nodes 1, 2 and so on, and `VOTES_KEYS` names the key file.
+//! An HTTP service that counts votes, with all that a deployment needs: a first start, keys,
+//! logging, probes, a clean shutdown, and a second version. `docs/guide.md` explains it.
 
 use std::collections::BTreeMap;
-use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::{env, io};
 
-use biglock::typed::{Command, Queryable, State, Typed, TypedNode};
-use biglock::{Applied, BoxError, Config, DiskStorage, NodeId, WaitError};
-use biglock_udp::{
-    ClientConfig, Keys, NodeAddress, TypedClient, UdpConfig, UdpTransport, typed_reader,
-};
+use axum::extract::{self, Path};
+use axum::http::StatusCode;
+use axum::routing::{Router, get, post};
+use biglock::typed::{Command, Queryable, State, Typed};
+use biglock::{Applied, BoxError, DiskStorage, NodeId};
+use biglock_udp::{EmbeddedConfig, EmbeddedNode, Keys, NodeAddress};
 use serde::{Deserialize, Serialize};
-use signal_hook::consts::{SIGINT, SIGTERM};
-
-/// Separates clusters that share a network.
-const CLUSTER: u64 = 1;
-
-const USAGE: &str = "usage: votes init ID DIR | node ID DIR | join ID DIR | vote NAME | count NAME \
-                     | total | upgrade";
 
 #[derive(Serialize, Deserialize)]
 struct Vote(String);
@@ -34,8 +23,9 @@ impl Command for Vote {
 mod v1 {
     use super::*;
 
-    #[derive(Default, Serialize, Deserialize)]
-    pub(super) struct Votes(pub BTreeMap<String, u64>);
+    /// A clone of this persistent map copies no entry, so a snapshot delays no command.
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    pub(super) struct Votes(pub imbl::OrdMap<String, u64>);
 
     impl State for Votes {
         type Command = Vote;
@@ -44,6 +34,10 @@ mod v1 {
             let count = self.0.entry(name).or_default();
             *count += 1;
             *count
+        }
+
+        fn freeze(&self) -> Option<Votes> {
+            Some(self.clone())
         }
     }
 
@@ -63,7 +57,7 @@ mod v1 {
 }
 
 /// The second version also keeps the total, and leaves the rest to the first.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Votes {
     counts: v1::Votes,
     total: u64,
@@ -76,6 +70,10 @@ impl State for Votes {
     fn apply(&mut self, at: Applied, vote: Vote) -> u64 {
         self.total += 1;
         self.counts.apply(at, vote)
+    }
+
+    fn freeze(&self) -> Option<Votes> {
+        Some(self.clone())
     }
 }
 
@@ -105,87 +103,89 @@ impl Queryable for Votes {
     }
 }
 
-struct Cluster {
-    nodes: BTreeMap<NodeId, NodeAddress>,
-    keys: Keys,
+type Node = extract::State<EmbeddedNode<Votes>>;
+
+fn respond(result: Result<impl ToString, impl ToString>) -> (StatusCode, String) {
+    match result {
+        Ok(value) => (StatusCode::OK, value.to_string() + "\n"),
+        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why.to_string() + "\n"),
+    }
 }
 
-impl Cluster {
-    fn from_environment() -> Result<Cluster, BoxError> {
-        let variable = |name| std::env::var(name).map_err(|why| format!("{name}: {why}"));
-        let mut nodes = BTreeMap::new();
-        for (id, address) in (1..).zip(variable("VOTES_NODES")?.split(',')) {
-            nodes.insert(NodeId(id), address.parse()?);
-        }
-        let keys = Keys::read(variable("VOTES_KEYS")?)?;
-        Ok(Cluster { nodes, keys })
-    }
+fn routes() -> Router<EmbeddedNode<Votes>> {
+    let ask = async |node: Node, query| respond(node.client().query_async(query).await);
+    let vote = async |node: Node, Path(name)| respond(node.client().call_async(&Vote(name)).await);
+    let upgrade = async |node: Node| respond(node.client().upgrade_async().await.map(|()| "ok"));
+    let ready = async |node: Node| respond(node.ready_async().await.map(|()| "ok"));
+    let count = move |node, Path(name)| ask(node, Query::Count(name));
+    Router::new()
+        .route("/votes/{name}", post(vote).get(count))
+        .route("/total", get(move |node| ask(node, Query::Total)))
+        .route("/upgrade", post(upgrade))
+        .route("/ready", get(ready))
+        .route("/metrics", get(async |node: Node| node.metrics_page()))
+}
 
-    fn client(self) -> Result<TypedClient<Votes>, BoxError> {
-        let mut config = ClientConfig::from_addresses(CLUSTER, self.nodes.into_values());
-        config.keys = Some(self.keys);
-        Ok(TypedClient::connect(config)?)
-    }
-
-    /// Runs a node until a signal or a fatal error stops it. A node that `joins` waits until
-    /// `biglock members add` adds it. The others are the initial members.
-    fn serve(self, id: u64, directory: &str, joins: bool) -> Result<(), BoxError> {
-        let is_stopping = Arc::new(AtomicBool::new(false));
-        for signal in [SIGINT, SIGTERM] {
-            signal_hook::flag::register(signal, is_stopping.clone())?;
-        }
-        let own = (self.nodes.get(&NodeId(id))).ok_or("VOTES_NODES has no address for this ID")?;
-        // A node that is listed by its host name listens on all IPv4 addresses.
-        let listen = own.ip().unwrap_or(([0, 0, 0, 0], own.port()).into());
-        let config = if joins {
-            Config::joining(id)
-        } else {
-            Config::new(id, self.nodes.keys().map(|member| member.0))
+/// Runs a node until a signal or a fatal error stops it. A node that `joins` waits to be added.
+async fn serve(id: u64, directory: &str, joins: bool) -> Result<(), BoxError> {
+    let variable = |name| env::var(name).map_err(|why| format!("{name}: {why}"));
+    let mut nodes = BTreeMap::<NodeId, NodeAddress>::new();
+    for (position, entry) in (1..).zip(variable("VOTES_NODES")?.split(',')) {
+        match entry.split_once('=') {
+            Some((id, address)) => nodes.insert(NodeId(id.parse()?), address.parse()?),
+            None => nodes.insert(NodeId(position), entry.parse()?),
         };
-        let mut udp = UdpConfig::new(NodeId(id), CLUSTER, listen);
-        (udp.hosts, udp.keys, udp.probe_port) = (self.nodes, Some(self.keys), listen.port());
-
-        let votes = Typed::new(v1::Votes::default()).followed_by::<Votes>();
-        let transport = UdpTransport::bind(udp)?.with_reader(typed_reader(votes.clone()));
-        let server = TypedNode::start(config, DiskStorage::open(directory, id)?, transport, votes)?;
-        let node = server.node();
-        while !is_stopping.load(Ordering::Relaxed) {
-            let changed = node.wait_for_change(node.leadership(), Some(Duration::from_millis(100)));
-            if let Err(WaitError::Stopped(_)) = changed {
-                break;
-            }
-        }
-        // Hands over the leadership, or returns the error that has stopped the node.
-        Ok(node.shutdown()?)
     }
-}
-
-fn run(arguments: &[&str]) -> Result<(), BoxError> {
-    let client = || Cluster::from_environment()?.client();
-    match *arguments {
-        ["init", id, directory] => drop(DiskStorage::create(directory, id.parse::<u64>()?)?),
-        [verb @ ("node" | "join"), id, directory] => {
-            Cluster::from_environment()?.serve(id.parse()?, directory, verb == "join")?;
-        }
-        ["vote", name] => println!("{}", client()?.call(&Vote(name.into()))?),
-        ["count", name] => println!("{}", client()?.query(Query::Count(name.into()))?),
-        ["total"] => println!("{}", client()?.query(Query::Total)?),
-        ["upgrade"] => client()?.upgrade()?,
-        _ => return Err(USAGE.into()),
-    }
-    Ok(())
-}
-
-fn main() -> ExitCode {
-    tracing_subscriber::fmt()
-        .with_writer(std::io::stderr)
-        .init();
-    let arguments = Vec::from_iter(std::env::args().skip(1));
-    let Err(why) = run(&Vec::from_iter(arguments.iter().map(String::as_str))) else {
-        return ExitCode::SUCCESS;
+    let keys = Keys::read(variable("VOTES_KEYS")?)?;
+    let mut config = if joins {
+        EmbeddedConfig::joining(id, nodes, directory, keys)
+    } else {
+        EmbeddedConfig::new(id, nodes, directory, keys)
     };
-    eprintln!("{why}");
-    ExitCode::FAILURE
+    config.udp.probe_port = config.udp.listen.port();
+
+    #[cfg(unix)]
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = tokio::signal::windows::ctrl_break()?;
+    let http = variable("VOTES_HTTP").unwrap_or("127.0.0.1:0".into());
+    let listener = tokio::net::TcpListener::bind(http).await?;
+    tracing::info!("serving HTTP on {}", listener.local_addr()?);
+    let votes = Typed::new(v1::Votes::default()).followed_by::<Votes>();
+    let node = EmbeddedNode::start(config, votes)?;
+    let failure = node.wait_until_stopped_async();
+    let stop = async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = tokio::signal::ctrl_c() => {}
+            _ = failure => {}
+        }
+    };
+    let server = axum::serve(listener, routes().with_state(node.clone()));
+    server.with_graceful_shutdown(stop).await?;
+    // Hands over the leadership, or returns the error that has stopped the node.
+    Ok(node.shutdown_async().await?)
+}
+
+async fn run(arguments: &[&str]) -> Result<(), BoxError> {
+    match *arguments {
+        ["init", id, directory] => {
+            Ok(DiskStorage::create(directory, id.parse::<u64>()?).map(drop)?)
+        }
+        ["node", id, directory] => serve(id.parse()?, directory, false).await,
+        ["join", id, directory] => serve(id.parse()?, directory, true).await,
+        _ => Err("usage: votes init ID DIR | node ID DIR | join ID DIR".into()),
+    }
+}
+
+#[tokio::main]
+async fn main() {
+    tracing_subscriber::fmt().with_writer(io::stderr).init();
+    let arguments = Vec::from_iter(env::args().skip(1));
+    if let Err(why) = run(&Vec::from_iter(arguments.iter().map(String::as_str))).await {
+        eprintln!("{why}");
+        std::process::exit(1);
+    }
 }
 
 #[test]

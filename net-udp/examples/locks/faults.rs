@@ -8,17 +8,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use biglock::typed::Typed;
 use biglock::{Clock, NodeId, Time};
 use biglock_doubles::udp::FakeServer;
 use biglock_launcher::{Ports, Process, Signal};
 use biglock_udp::{
-    ClientConfig, ClientError, TypedClient, TypedClientError, UdpConfig, UdpTransport,
+    ClientConfig, ClientError, EmbeddedConfig, EmbeddedNode, Keys, TypedClient, TypedClientError,
 };
 use tempfile::TempDir;
 
+use crate::TTL;
 use crate::lease::Lease;
 use crate::service::{Locks, Token};
-use crate::{CLUSTER, TTL, start_node};
+
+const CLUSTER: u64 = 1;
 
 const TASKS: usize = 500;
 const LOCKS: usize = 25;
@@ -113,12 +116,11 @@ fn node_process() {
         return;
     };
     let (id, directory, addresses): NodeSettings = serde_json::from_str(&settings).unwrap();
-    let storage = biglock_doubles::open_or_create(&directory, id).unwrap();
-    let mut config = UdpConfig::new(NodeId(id), CLUSTER, addresses[&id]);
-    config.insecure = true;
-    let transport = UdpTransport::bind(config);
-    let peers = addresses.into_iter().map(|(id, at)| (NodeId(id), at));
-    let _node = start_node(id, storage, transport.unwrap().with_peers(peers.collect())).unwrap();
+    drop(biglock_doubles::open_or_create(&directory, id).unwrap());
+    let members = addresses.into_iter().map(|(id, at)| (NodeId(id), at));
+    let mut config = EmbeddedConfig::new(id, members, directory, Keys::generate().unwrap());
+    (config.udp.keys, config.udp.insecure) = (None, true);
+    let _node = EmbeddedNode::start(config, Typed::<Locks>::default()).unwrap();
     // The standard input ends when the test does.
     std::io::stdin().lines().for_each(drop);
 }
