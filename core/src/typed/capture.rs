@@ -13,57 +13,51 @@ use super::state::State;
 use crate::FrozenState;
 use crate::node::decoding::Report;
 
-/// A state at one log index. Later commands do not change it.
-pub(super) enum Captured<S> {
-    /// The result of [`State::freeze`].
-    Frozen(S),
-    /// The encoding of a state that cannot be frozen. The original will have changed by the time
-    /// of the check, so its outline cannot wait until the check needs it.
-    Encoded(Box<Result<(Encoded, Outline), String>>),
-}
+/// The rest of the check of a state at one log index. Later commands do not change its result.
+pub(super) struct Captured<S>(Box<dyn FnOnce() -> Result<Checked<S>, String> + Send>);
 
-impl<S: State> Captured<S> {
-    pub(super) fn of(state: &S) -> Captured<S> {
-        let encode = || Captured::Encoded(Encoded::with_outline(state).into());
-        state.freeze().map_or_else(encode, Captured::Frozen)
+/// The encoding of a state, and the result of [`Encoded::check`].
+type Checked<S> = (Encoded, (u64, Option<S>));
+
+impl<S: State + 'static> Captured<S> {
+    /// A state that cannot be frozen will have changed by the time of the check, so this takes its
+    /// encoding and its outline now. If the outline is too large for that, it does the whole check.
+    pub(super) fn of(state: &S, comparison: Comparison) -> Captured<S> {
+        let check = move |state: &S| {
+            let encoded = Encoded::new(&[], state)?;
+            let (content, outline) = (|| Content::of(state), || Outline::of(state));
+            let checked = encoded.check(decode, comparison, content, outline)?;
+            Ok((encoded, checked))
+        };
+        if let Some(frozen) = state.freeze() {
+            return Captured(Box::new(move || check(&frozen)));
+        }
+        let Some(outline) = Outline::if_small(state) else {
+            let checked = check(state);
+            return Captured(Box::new(|| checked));
+        };
+        let (encoded, content) = (Encoded::outlined(state, &outline), outline.content);
+        Captured(Box::new(move || {
+            let encoded = encoded?;
+            let checked = encoded.check(decode, comparison, || content, || outline)?;
+            Ok((encoded, checked))
+        }))
     }
 
     /// The state after a round trip through its encoding.
-    pub(super) fn into_copy(self, comparison: Comparison) -> Result<S, String> {
-        let copy = self.check(comparison).and_then(|(encoded, (_, copy))| {
-            copy.map_or_else(
-                || decode(encoded.plain()).map_err(|why| why.to_string()),
-                Ok,
-            )
-        });
-        copy.map_err(unencodable::<S>)
+    pub(super) fn into_copy(self) -> Result<S, String> {
+        let (encoded, (_, copy)) = self.0().map_err(unencodable::<S>)?;
+        let decode = || decode(encoded.plain()).map_err(|why| unencodable::<S>(why.to_string()));
+        copy.map_or_else(decode, Ok)
     }
 
     /// The bytes of a snapshot, which ends with a seal if `is_sealed`.
     pub(super) fn into_snapshot(self, is_sealed: bool) -> Result<Bytes, String> {
-        let (encoded, (sum, _)) = self.check(Comparison::Content).map_err(unencodable::<S>)?;
+        let (encoded, (sum, _)) = self.0().map_err(unencodable::<S>)?;
         if is_sealed {
             return Ok(append_seal(encoded, sum, S::VERSION).into());
         }
         Ok(encoded.bytes.into())
-    }
-
-    /// Returns the encoding, and the result of [`Encoded::check`].
-    fn check(self, comparison: Comparison) -> Result<(Encoded, (u64, Option<S>)), String> {
-        match self {
-            Captured::Frozen(state) => {
-                let encoded = Encoded::new(&[], &state)?;
-                let (content, outline) = (|| Content::of(&state), || Outline::of(&state));
-                let checked = encoded.check(decode, comparison, content, outline)?;
-                Ok((encoded, checked))
-            }
-            Captured::Encoded(encoded) => {
-                let (encoded, outline) = (*encoded)?;
-                let content = outline.content;
-                let checked = encoded.check(decode, comparison, || content, || outline)?;
-                Ok((encoded, checked))
-            }
-        }
     }
 }
 

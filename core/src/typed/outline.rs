@@ -19,7 +19,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::checksum::{Name, Summary, Tally, Walked, walk};
+use super::checksum::{Name, Summary, Tally, Walked, walk, walk_with};
 use super::content::Content;
 use super::limits::{Part, decode_traced};
 use super::round_trip::Comparison;
@@ -40,7 +40,13 @@ pub(super) struct Outline {
     struct_offsets: BTreeMap<u64, usize>,
     /// The current [offset](Part).
     offset: usize,
+    /// Whether the walk ends at [`MAX_SMALL_PLACES`].
+    must_be_small: bool,
 }
+
+/// An outline normally has the size of the type. But each node of a tree has its own paths, and
+/// their outline can take fifty times as much memory as the tree's encoding.
+const MAX_SMALL_PLACES: usize = 1 << 14;
 
 /// Commands wait for the outline of a state, which needs a lookup for each of its fields.
 #[allow(clippy::disallowed_types, reason = "its hasher is not random")]
@@ -145,6 +151,9 @@ impl Tally for Outline {
             "" => Part::Unnamed,
             name => Part::Field(name),
         };
+        if self.must_be_small && self.places.len() > MAX_SMALL_PLACES {
+            return Err(serde::ser::Error::custom("the outline is too large"));
+        }
         let (offset, before) = (self.offset, self.content);
         walk(self)?;
         self.record(path, of, (offset, part), before);
@@ -155,6 +164,17 @@ impl Tally for Outline {
 impl Outline {
     pub(super) fn of(value: &impl Serialize) -> Outline {
         walk(value).unwrap_or_default()
+    }
+
+    pub(super) fn if_small(value: &impl Serialize) -> Option<Outline> {
+        let must_be_small = true;
+        walk_with(
+            Outline {
+                must_be_small,
+                ..Outline::default()
+            },
+            value,
+        )
     }
 
     #[inline]

@@ -54,19 +54,16 @@ impl Encoded {
         })
     }
 
-    /// Encodes `value` and takes its outline, so that the check does not need the original. To
-    /// visit the value only twice, it does not measure the length first.
-    pub(super) fn with_outline(value: &impl Serialize) -> Result<(Encoded, Outline), String> {
-        let (mut bytes, start) = (Vec::new(), 0);
+    /// Encodes a `value` whose outline is known. To visit the value only once more, it does not
+    /// measure the length first.
+    pub(super) fn outlined(value: &impl Serialize, outline: &Outline) -> Result<Encoded, String> {
+        let mut bytes = Vec::new();
         codec::try_append(&mut bytes, value)?;
-        let outline: Option<Outline> = walk(value);
-        let original = outline.as_ref().map(|outline| outline.summary);
-        let encoded = Encoded {
+        Ok(Encoded {
             bytes,
-            start,
-            original,
-        };
-        Ok((encoded, outline.unwrap_or_default()))
+            start: 0,
+            original: Some(outline.summary),
+        })
     }
 
     /// Encodes and checks `value`. Also returns the checksum of its decoded copy.

@@ -12,7 +12,7 @@ use crate::harness::TIMEOUT;
 
 /// For each test: a channel that reports a stopped thread, and one that lets it continue.
 type Gate = Mutex<Option<(mpsc::Sender<()>, mpsc::Receiver<()>)>>;
-static GATES: [Gate; 3] = [const { Mutex::new(None) }; 3];
+static GATES: [Gate; 4] = [const { Mutex::new(None) }; 4];
 
 /// A number that stops at its test's gate, once. If it can be frozen, it stops while it is encoded,
 /// and otherwise while it is decoded.
@@ -165,4 +165,46 @@ fn a_state_that_normalises_itself_has_the_same_snapshot_in_every_way() {
     let plain = snapshots(Typed::new(Name::<false>("Ada".into())));
     let frozen = snapshots(Typed::new(Name::<true>("Ada".into())));
     assert!(plain[0] == plain[1] && plain == frozen);
+}
+
+#[derive(Serialize, Deserialize)]
+struct Tree(Option<Box<Branch>>);
+
+#[derive(Serialize, Deserialize)]
+struct Branch {
+    left: Tree,
+    right: Tree,
+}
+
+/// Its decoder stops at the gate of test 3.
+#[derive(Serialize, Deserialize)]
+struct Forest(Tree, Count<3, false>);
+
+impl State for Forest {
+    type Command = Increment;
+
+    fn apply(&mut self, _: Applied, _: Increment) -> u8 {
+        0
+    }
+}
+
+/// To check a large tree later, `freeze` would have to keep a description of every node.
+#[test]
+fn only_a_large_tree_is_checked_at_once() {
+    fn tree(depth: u32) -> Tree {
+        let branch = |depth| Branch {
+            left: tree(depth),
+            right: tree(depth),
+        };
+        Tree(depth.checked_sub(1).map(|depth| Box::new(branch(depth))))
+    }
+    for (depth, is_checked_at_once) in [(4, false), (15, true)] {
+        let mut state = Typed::new(Forest(tree(depth), Count(0)));
+        let (stop, stopped) = mpsc::channel();
+        *GATES[3].lock().unwrap() = Some((stop, mpsc::channel().1));
+        let (mut frozen, mut file) = (state.freeze(), Vec::new());
+        assert_eq!(stopped.try_recv().is_ok(), is_checked_at_once);
+        frozen.write_to(&mut file).unwrap();
+        assert!(file == state.snapshot());
+    }
 }
