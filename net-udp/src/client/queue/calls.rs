@@ -57,8 +57,8 @@ pub(crate) struct UserCall {
     pub(crate) travels_alone: bool,
     pub(crate) timeout: Duration,
     pub(super) begun: Time,
-    /// The call's [place](Place) in the queue, while it has no number.
-    pub(super) due: Time,
+    /// See [`Calls::place_start`].
+    pub(super) place_start: Time,
     /// `Time::NEVER` while the call is queued and detached.
     pub(crate) deadline: Time,
     /// Whether the call was detached at its start. Nobody could retry it, so the time in the queue
@@ -94,7 +94,7 @@ impl UserCall {
             payload,
             timeout,
             begun: Time::ZERO,
-            due: Time::ZERO,
+            place_start: Time::ZERO,
             deadline: Time::ZERO,
             is_detached: false,
             number: None,
@@ -176,7 +176,8 @@ impl UserCall {
     pub(super) fn place(&self) -> Place {
         match self.number {
             Some(_) => (None, self.id),
-            None => (Some(self.due), self.id),
+            None if self.kind == Kind::Watch => (Some(Time::ZERO), self.id),
+            None => (Some(self.place_start + self.timeout), self.id),
         }
     }
 
@@ -188,8 +189,9 @@ impl UserCall {
 }
 
 /// A position in the queue. Commands that already have a number come first, because other commands
-/// may have to wait for their results. The other calls are ordered by the time at which they are
-/// [due](Calls::due), so one with a short timeout overtakes bulk work.
+/// may have to wait for their results. The other calls are ordered by the ends of their timeouts,
+/// even if they are detached, so one with a short timeout overtakes bulk work. The polls of watches
+/// take turns instead.
 pub(crate) type Place = (Option<Time>, u64);
 
 #[derive(Default)]
@@ -221,19 +223,20 @@ impl Calls {
         self.deadlines.first().map_or(Time::NEVER, |(at, _)| *at)
     }
 
-    /// When a new call is due. That is normally the end of its timeout, even if it is detached. The
-    /// polls of watches take turns instead.
+    /// The time from which the queue counts the timeout of a new call, to find its place.
     ///
     /// Detached calls never expire in the queue, so a long import can be overdue by any amount. A
-    /// call that is far more urgent therefore counts its timeout from the start of the first one.
-    pub(super) fn due(&self, call: &UserCall) -> Time {
-        if call.kind == Kind::Watch {
-            return Time::ZERO;
+    /// call that is far more urgent therefore counts from the same time as the first of them.
+    pub(super) fn place_start(&self, call: &UserCall) -> Time {
+        let endless = self.deadlines.range((Time::NEVER, (None, 0))..);
+        let mut detached = endless.map(|(_, place)| &self.by_place[place]);
+        // The first one may be urgent itself.
+        let ends = [detached.next(), detached.next_back()];
+        let is_overtaken = |it: &&UserCall| it.is_detached && call.overtakes(it);
+        match ends {
+            [Some(first), _] if ends.iter().flatten().any(is_overtaken) => first.place_start,
+            _ => call.begun,
         }
-        let first_detached = (self.deadlines.range((Time::NEVER, (None, 0))..).next())
-            .map(|(_, place)| &self.by_place[place]);
-        let overtaken = first_detached.filter(|it| it.is_detached && call.overtakes(it));
-        overtaken.map_or(call.begun, |it| it.begun) + call.timeout
     }
 
     pub(super) fn insert(&mut self, call: UserCall) {

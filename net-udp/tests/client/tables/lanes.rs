@@ -270,6 +270,7 @@ fn a_call_with_a_short_timeout_overtakes_an_import() {
             Vec::from_iter((0..commands).map(|_| start(&mut world, COMMAND.sized(10_000, 0))));
         for _ in 0..urgent_calls {
             world.run_for(ms(1000));
+            world.detach(COMMAND.within(ms(1500)));
             let urgent = world.start(COMMAND.within(ms(1500)));
             world.expect_answers(&[urgent]);
         }
