@@ -35,6 +35,7 @@ impl TimerCheck {
         time: Time,
         deadline: Option<Time>,
     ) -> Result<(), &'static str> {
+        let deadline = deadline.filter(|it| *it < Time::NEVER);
         let previous = std::mem::replace(&mut self.deadline, deadline);
         if cause == Cause::Upgrade && previous.is_some() && deadline.is_none() {
             return Err(
