@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::descriptor_limit;
+use crate::{descriptor_limit, inodes};
 
 /// An error from a [`Storage`](crate::Storage). After a failed write the node stops and retries
 /// nothing, because the contents of the disk are unknown. After a failed read it replaces the data
@@ -77,10 +77,12 @@ impl StorageError {
     /// Creates an error with advice for the operator (`remedy`). The advice can be omitted later,
     /// if the node repairs the problem itself.
     ///
-    /// If `problem` reports a limit on file descriptors, advice for that limit replaces `remedy`.
+    /// If `problem` reports a limit on file descriptors or inodes, advice for that limit replaces
+    /// `remedy`.
     #[doc(hidden)]
     pub fn with_remedy(problem: String, remedy: &str) -> StorageError {
         let Some(raise) = descriptor_limit::remedy(&problem) else {
+            let remedy = inodes::remedy(&problem).unwrap_or(remedy);
             return StorageError::with_fixed_remedy(problem, remedy);
         };
         let remedy = format!("{raise}; the disk is not at fault, so keep the data directory");

@@ -8,7 +8,7 @@ use std::path::Path;
 use biglock_raft::NodeId;
 
 use crate::error::means_no_room;
-use crate::{StorageError, write_access};
+use crate::{StorageError, inodes, write_access};
 
 /// The remedy for a node that lost data. The node cannot know whether it is the only member, or
 /// whether the others have the same fault, so the advice must be safe in those cases too.
@@ -24,8 +24,8 @@ pub(crate) const OWN_DIRECTORY: &str = "each node needs a directory of its own, 
 
 /// An error with the failed operation, the cause and the remedy.
 pub(crate) fn failed(action: &str, file: &Path, cause: impl Display, remedy: &str) -> StorageError {
-    let file = file.display();
-    StorageError::with_remedy(format!("can't {action} {file}: {cause}"), remedy)
+    let problem = format!("can't {action} {}: {cause}", file.display());
+    StorageError::with_remedy(inodes::add_cause(problem, file), remedy)
 }
 
 /// The error for a file that cannot be written.
