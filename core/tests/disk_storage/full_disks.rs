@@ -12,8 +12,10 @@
 //! | the followers' | a new leader | it accepts nothing before it knows |
 //! | all | a resent command that has run | its reply, from any leader |
 //! | all, and then none | a late duplicate of a refused command | it does not run |
-//! | all | an early snapshot does not fit | retries only after a change, and ever more rarely |
+//! | all | an early snapshot does not fit | retries only after a command, at a bounded rate |
 //! | one | the state is slow to encode | snapshots take at most a tenth of the time |
+//! | one | the others accept more than its reserve | it takes a snapshot first, and keeps running |
+//! | all | the cluster is idle, with a pending timer | no further snapshots |
 //! | all | a typed service with a timer | its own choice of commands; the timer fires |
 //! | all | the storage cannot tell its free space | a refusal after a failed snapshot |
 //! | two or all | nodes without a `growth_check` | they count as having room |
@@ -255,14 +257,14 @@ impl State for Tickets {
 #[test]
 fn a_service_chooses_what_is_refused_but_its_timers_run() {
     let mut cluster = Cluster::new();
-    cluster.machine = |_| Box::new(Typed::<Tickets>::default());
+    cluster.machine = Box::new(|_| Box::new(Typed::<Tickets>::default()));
     refuse_tickets(cluster);
 }
 
 #[test]
 fn a_wrapper_that_forwards_only_the_command_check_keeps_the_refusals() {
     let mut cluster = Cluster::new();
-    cluster.machine = |_| Box::new(wrap(Typed::<Tickets>::default(), true));
+    cluster.machine = Box::new(|_| Box::new(wrap(Typed::<Tickets>::default(), true)));
     refuse_tickets(cluster);
 }
 
@@ -299,10 +301,10 @@ fn without_a_figure_for_free_space_a_failed_snapshot_starts_the_refusals() {
 #[test]
 fn nodes_without_a_growth_check_count_as_having_room() {
     let mut cluster = Cluster::new();
-    cluster.machine = |id| match id {
+    cluster.machine = Box::new(|id| match id {
         1 => Box::new(KvStore::new()),
         _ => Box::new(()),
-    };
+    });
     let mut cluster = cluster.started();
     cluster.limit(ALL, TOO_LITTLE);
     cluster.write(put(0)).unwrap();

@@ -5,13 +5,17 @@
 //! the start. Between reports, the leader deducts its own new entries, because it can append much
 //! more in one heartbeat interval than a nearly full disk can take.
 //!
+//! A node outside that majority can get entries beyond its room. Once they would also exceed its
+//! *reserve*, it waits for a snapshot of all committed entries. Until then, a follower drops new
+//! entries, and a leader delays commands that add data.
+//!
 //! A voter that reports nothing counts as having room. Safety does not depend on any of this.
 
 use std::collections::BTreeMap;
 
 use biglock_base::Time;
 
-use crate::{Body, Message, NodeId, Raft};
+use crate::{Body, Entry, Message, NodeId, Raft};
 
 /// The reserved read ID of a report, which is a ReadIndex reply on the wire, like the notices in
 /// [`marks`](super::marks).
@@ -68,6 +72,13 @@ pub(super) struct Rooms {
     reports: BTreeMap<NodeId, (Room, Time)>,
     /// The earliest time for this node's next report to its leader.
     next_report: Time,
+    /// How many bytes this node may append beyond its room. `None` if it cannot take a snapshot.
+    reserve: Option<u64>,
+    /// How many it has appended since it last had room, or since its snapshot of `covered`.
+    overdraft: u64,
+    covered: u64,
+    /// The index that a snapshot must reach before this node takes more entries.
+    awaited: Option<u64>,
 }
 
 #[doc(hidden)]
@@ -79,9 +90,33 @@ impl Raft {
             own,
             reports: BTreeMap::new(),
             next_report: Time::ZERO,
+            reserve: None,
+            overdraft: 0,
+            covered: 0,
+            awaited: None,
         };
         let rooms = self.ext.rooms.get_or_insert_with(|| Box::new(new()));
         (rooms.own, rooms.next_report) = (own, Time::ZERO);
+    }
+
+    /// Sets by how many bytes this node may exceed its room, or `None` for no limit. Call it after
+    /// [`set_room`](Raft::set_room). A wait for a snapshot ends only here, so that the next entries
+    /// meet the room which that snapshot has freed.
+    pub fn set_reserve(&mut self, reserve: Option<u64>) {
+        let covered = self.snapshots.last().index;
+        if let Some(rooms) = &mut self.ext.rooms {
+            if rooms.own.left > 0 || rooms.covered < covered {
+                rooms.overdraft = 0;
+            }
+            (rooms.awaited).take_if(|index| *index <= covered || reserve.is_none());
+            (rooms.reserve, rooms.covered) = (reserve, covered);
+        }
+    }
+
+    /// The index that a snapshot must reach, if this node has used up its reserve.
+    #[cfg_attr(not(debug_assertions), inline)]
+    pub fn awaited_snapshot(&self) -> Option<u64> {
+        self.ext.rooms.as_ref()?.awaited
     }
 
     /// This node's room.
@@ -108,7 +143,7 @@ impl Raft {
     /// # Errors
     /// If a voter that works lacks room, and the others are no majority. Voters that are down do
     /// not count as having room, because the entry would have to be stored by the full one.
-    pub fn check_room(&self, now: Time, ahead: u64, size: u64) -> Result<(), RoomRefused> {
+    pub fn check_room(&mut self, now: Time, ahead: u64, size: u64) -> Result<(), RoomRefused> {
         let (me, majority) = (self.id(), self.members().majority());
         let timeout = self.settings.operation_timeout();
         let works =
@@ -120,7 +155,8 @@ impl Raft {
         if working().all(|id| fits(&id))
             || working().filter(fits).filter(stores).count() >= majority
         {
-            return Ok(());
+            self.check_reserve(ahead + size);
+            return (self.awaited_snapshot()).map_or(Ok(()), |_| Err(RoomRefused::NotYet));
         }
         let (lacking, others): (Vec<_>, Vec<_>) =
             working().partition(|&id| self.room_of(id).ceiling < size);
@@ -136,6 +172,18 @@ impl Raft {
     /// `max_unapplied`, and the factor allows for lost reports.
     fn is_low(&self, room: Room) -> bool {
         room.left / 2 < self.settings.max_unapplied as u64 && room != Room::UNLIMITED
+    }
+
+    /// Begins to wait for a snapshot if `bytes` more would exceed this node's reserve. If the
+    /// latest snapshot has all committed entries, another one cannot help.
+    fn check_reserve(&mut self, bytes: u64) {
+        if let Some(rooms) = &mut self.ext.rooms
+            && let Some(reserve) = rooms.reserve
+            && rooms.overdraft + bytes.saturating_sub(rooms.own.left) > reserve
+            && self.commit > self.snapshots.last().index
+        {
+            rooms.awaited.get_or_insert(self.commit);
+        }
     }
 
     /// Whether a majority has replied within the minimum election timeout. Otherwise another node
@@ -180,21 +228,30 @@ impl Raft {
             return;
         }
         let bytes = self.log.bytes_between(first - 1, self.log.last().index) as u64;
+        rooms.overdraft += bytes.saturating_sub(rooms.own.left);
         let others = rooms.reports.values_mut().map(|(room, _)| room);
         let all = others.chain([&mut rooms.own]);
         for room in all.filter(|room| **room != Room::UNLIMITED) {
             room.left = room.left.saturating_sub(bytes);
         }
+        self.check_reserve(0);
     }
 
-    /// Records `message` if it is a report. If it comes from the leader, sends this node's own
-    /// report if that is due.
+    /// Records `message` if it is a report. If it comes from the leader, checks that its new
+    /// entries fit, and sends this node's own report if that is due.
     #[cfg_attr(not(debug_assertions), inline)]
     pub(super) fn exchange_room(&mut self, now: Time, message: &Message) {
         match message.body {
             Body::AppendEntries { .. } | Body::InstallSnapshot { .. }
                 if self.is_low(self.room()) =>
             {
+                if let Body::AppendEntries { prev, entries, .. } = &message.body
+                    && let Some(known) = self.log.last().index.checked_sub(prev.index)
+                {
+                    let new = entries.iter().skip(known as usize);
+                    let sizes = new.map(|it| (Entry::OVERHEAD + it.payload.size()) as u64);
+                    self.check_reserve(sizes.sum());
+                }
                 if let Some(rooms) = &mut self.ext.rooms
                     && rooms.next_report <= now
                 {

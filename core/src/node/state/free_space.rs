@@ -10,11 +10,15 @@
 //! that, so the node takes one early:
 //!
 //! - when the log since the last snapshot is larger than the room that is left, and
-//! - after any new entry while the disk is nearly full.
+//! - after any command while the disk is nearly full. The no-ops of an idle leader do not count.
 //!
-//! With hardly any room left, these snapshots take at most a tenth of the time. An attempt that
-//! fails has filled the disk for a moment, which endangers its other users. So the next one needs
-//! new entries or more free space, and the pause before it doubles with each failure.
+//! The [pause](super::snapshot_pause) between snapshots limits their rate.
+//!
+//! The leader needs only a majority with room, so the other nodes get entries beyond theirs, for
+//! example while their snapshot still has data that was deleted. Such a node could outgrow a disk
+//! that is large enough. So once these entries would use up its reserve, it takes a snapshot at
+//! once, and no more entries until then. If a snapshot does not fit either, the node accepts all
+//! entries, because deletes may be among them.
 //!
 //! Some storages cannot tell their free space, and the figure ignores most quotas. A node therefore
 //! also has no room from the failure of a snapshot that was due until a retry succeeds.
@@ -22,11 +26,9 @@
 //! All of this is off unless the state machine has a
 //! [`growth_check`](crate::StateMachine::growth_check).
 
-use std::time::Duration;
-
 use super::NodeState;
 use crate::Time;
-use crate::raft::Room;
+use crate::raft::{Entries, Entry, Payload, Room};
 
 /// The smallest reserve, and the smallest log that is worth an early snapshot, in bytes.
 const MIN_RESERVE: u64 = 1 << 20;
@@ -40,9 +42,10 @@ const MAX_OVERHEAD: u64 = 24 << 20;
 /// size of the largest command over UDP, so that a disk is nearly full before it causes a refusal.
 const LITTLE_ROOM: u64 = 16 << 20;
 
-/// The shortest pause between the snapshots of a nearly full disk. It leaves time for the checks
-/// that find whether a snapshot has helped.
-const MIN_PAUSE: Duration = Duration::from_secs(5);
+/// A nearly full node checks its free space this many times, once a second, before a command makes
+/// it take another snapshot. The checks find how much the last one has freed. Without them, the
+/// leader could never give a final refusal.
+const CHECKS_PER_SNAPSHOT: u8 = 6;
 
 /// The room of a node with `data` bytes in its snapshot and log, on a disk with `free` bytes.
 ///
@@ -65,51 +68,24 @@ pub(super) struct FreeSpace {
     measured: Option<(u64, u64)>,
     /// Whether a snapshot that was due did not fit, and none has been stored since.
     has_failed: bool,
-    /// Whether the disk is nearly full, and a snapshot should now show if data was deleted.
-    is_snapshot_due: bool,
-    /// The earliest time for the next such snapshot.
-    pause_end: Time,
-    /// Until when snapshots have taken more than a tenth of the time, and whether that was so at
-    /// the latest check.
-    rest_end: Time,
-    is_resting: bool,
-    /// The snapshot that the node is taking.
-    attempt: Option<Attempt>,
-    /// Set if the latest such attempt has failed.
-    backoff: Option<Backoff>,
+    is_nearly_full: bool,
+    /// How many of the [`CHECKS_PER_SNAPSHOT`] have yet to follow the latest snapshot.
+    checks_left: u8,
+    /// The index of the latest entry other than a no-op that was passed to the state machine.
+    pub(super) last_command: u64,
+    /// The applied index and the free bytes at the start of the latest attempt, until a snapshot is
+    /// stored or the disk has more free space.
+    tried: Option<(u64, u64)>,
     /// The index that a snapshot must reach to replace one in memory that did not fit.
     replaced_until: u64,
 }
 
-/// The time, the applied index and the free bytes when a snapshot began.
-#[derive(Clone, Copy)]
-struct Attempt {
-    began: Time,
-    applied: u64,
-    free: u64,
-}
-
-/// Holds back early snapshots after one or more failures in a row.
-struct Backoff {
-    failed: Attempt,
-    pause: Duration,
-    end: Time,
-    /// Whether the latest check has found that a retry is worthwhile.
-    allows_retry: bool,
-}
-
 impl FreeSpace {
-    /// Ends the pauses that are over. A snapshot is expected to fit if the node `has_room`.
-    fn update_pauses(&mut self, now: Time, applied: u64, free: u64, has_room: bool) {
-        self.is_resting = now < self.rest_end;
-        let Some(backoff) = &mut self.backoff else {
-            return;
-        };
-        let has_grown = free.saturating_sub(backoff.failed.free) >= MIN_RESERVE;
-        let may_fit = has_grown || applied > backoff.failed.applied;
-        backoff.allows_retry = may_fit && backoff.end <= now;
-        if has_grown && has_room {
-            self.backoff = None;
+    /// Call this when the state machine gets these entries, which begin at the index `first`.
+    pub(super) fn entries_taken(&mut self, first: u64, entries: &Entries) {
+        let is_command = |it: &Entry| !matches!(it.payload, Payload::Noop);
+        if let Some(last) = entries.iter().rposition(is_command) {
+            self.last_command = first + last as u64;
         }
     }
 }
@@ -130,7 +106,13 @@ impl NodeState {
         let data = raft.snapshot_bytes() + log as u64;
         let unwritten = raft.bytes_after(self.disk.space.durable);
         let mut left = room_for(free.saturating_sub(unwritten), data);
-        (self.disk.space).update_pauses(now, raft.applied(), free, left > 0);
+        let has_grown = |(_, before): &mut (u64, u64)| free >= before.saturating_add(MIN_RESERVE);
+        let has_grown = self.disk.space.tried.take_if(has_grown).is_some();
+        let has_failed = self.disk.pause.follows_failure();
+        if has_failed && has_grown && left > 0 {
+            self.disk.pause.cut_short(now);
+        }
+        let can_snapshot = !has_failed && free >= MIN_RESERVE && raft.knows_members();
         if self.takes_snapshot() && old != Room::UNLIMITED {
             // The unfinished snapshot fills the space that was kept for it.
             left = left.max(old.left);
@@ -142,8 +124,11 @@ impl NodeState {
         if space.has_failed {
             return;
         }
-        space.is_snapshot_due = is_nearly_full && space.pause_end <= now;
+        space.is_nearly_full = is_nearly_full;
+        space.checks_left = space.checks_left.saturating_sub(1);
         self.raft.set_room(Room { left, ..old });
+        let reserve = can_snapshot.then_some(MIN_RESERVE + data / 16);
+        self.raft.set_reserve(reserve);
 
         // The files that a snapshot has made obsolete are deleted gradually.
         let is_steady = earlier.is_some_and(|(before, of)| free <= before && of == covered);
@@ -164,6 +149,7 @@ impl NodeState {
     fn forget_free_space(&mut self) {
         if self.disk.space.measured.take().is_some() {
             self.measures.disk.space_checked(false, 0);
+            self.raft.set_reserve(None);
             if !self.disk.space.has_failed {
                 self.raft.set_room(Room::UNLIMITED);
             }
@@ -177,17 +163,23 @@ impl NodeState {
         let Some((MIN_RESERVE.., _)) = space.measured else {
             return false;
         };
-        if space.backoff.as_ref().is_some_and(|it| !it.allows_retry) {
+        let (applied, covered) = (raft.applied(), self.covered_index());
+        if let Some(awaited) = raft.awaited_snapshot() {
+            return covered < awaited && awaited <= applied;
+        }
+        if space.tried.is_some_and(|(at, _)| space.last_command <= at) {
             return false;
         }
-        let (left, shortest) = (
-            raft.room().left,
-            MIN_RESERVE.max(raft.snapshot_bytes() / 64),
-        );
-        let is_long = raft.bytes_since_snapshot() as u64 > left.max(shortest)
-            && (left >= shortest || !space.is_resting);
-        let covered = self.covered_index();
-        (is_long || space.is_snapshot_due) && raft.applied() > covered && raft.knows_members()
+        let left = raft.room().left;
+        let shortest = MIN_RESERVE.max(raft.snapshot_bytes() / 64);
+        let is_long = raft.bytes_since_snapshot() as u64 > left.max(shortest);
+        let is_wanted = if self.disk.pause.is_running() {
+            is_long && left >= shortest
+        } else {
+            is_long
+                || space.is_nearly_full && space.checks_left == 0 && space.last_command > covered
+        };
+        is_wanted && applied > covered && raft.knows_members()
     }
 
     /// Call this when a pause of snapshots ends. Without snapshot files, the node would only retry
@@ -215,35 +207,9 @@ impl NodeState {
 
     /// Call this when the apply thread gets the job to freeze or encode the state.
     pub(super) fn snapshot_attempt_begins(&mut self) {
-        let (began, applied, space) = (self.now, self.raft.applied(), &mut self.disk.space);
-        space.attempt = space.measured.map(|(free, _)| Attempt {
-            began,
-            applied,
-            free,
-        });
-    }
-
-    /// Starts the pauses that follow a snapshot, whether this node has taken or received it.
-    pub(super) fn pause_early_snapshots(&mut self, is_stored: bool) {
-        let (now, has_ended) = (self.now, !self.takes_snapshot());
         let space = &mut self.disk.space;
-        let attempt = space.attempt.take_if(|_| has_ended);
-        let rest = attempt.map_or(Duration::ZERO, |it| 9 * now.since(it.began));
-        let pause = MIN_PAUSE.max(rest);
-        (space.is_snapshot_due, space.pause_end) = (false, now + pause);
-        (space.is_resting, space.rest_end) = (!rest.is_zero(), now + rest);
-        if is_stored {
-            space.backoff = None;
-        } else if let Some(failed) = attempt {
-            let doubled = space.backoff.as_ref().map(|it| it.pause.saturating_mul(2));
-            let pause = pause.max(doubled.unwrap_or_default());
-            space.backoff = Some(Backoff {
-                failed,
-                pause,
-                end: now + pause,
-                allows_retry: false,
-            });
-        }
+        space.tried = space.measured.map(|(free, _)| (self.raft.applied(), free));
+        self.disk.pause.attempt_began = space.measured.map(|_| self.now);
     }
 
     /// Records that a snapshot was stored, or did not fit.
@@ -254,6 +220,9 @@ impl NodeState {
         // Only a snapshot that is due will be retried, and so can end the shortage.
         let has_failed = !has_fit && self.is_compaction_due();
         let space = &mut self.disk.space;
+        if has_fit {
+            (space.tried, space.checks_left) = (None, CHECKS_PER_SNAPSHOT);
+        }
         if has_failed {
             space.has_failed = true;
             let (left, ceiling) = (0, 0);

@@ -6,6 +6,7 @@
 //! | enough | adds data | appended |
 //! | too little | a retry that its session will answer without running it | appended, empty |
 //! | too little, until a snapshot or the next check | adds data | `Busy` |
+//! | enough, but the leader has used up its own reserve | adds data | `Busy`, until its snapshot |
 //! | too little | adds data, and an earlier attempt may be among the unapplied entries | `Busy` |
 //! | too little | adds data | `NoRoom` |
 //!
@@ -85,6 +86,8 @@ impl NodeState {
     #[doc(hidden)]
     pub fn limit_growth(&mut self, check: GrowthCheck) {
         self.growth.check = Some(check);
+        // An on-disk state machine has resumed after commands that the node will not see.
+        self.disk.space.last_command = self.raft.applied();
         self.raft.set_room(Room::UNLIMITED);
     }
 

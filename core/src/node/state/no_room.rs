@@ -1,9 +1,9 @@
 //! Keeps a node running when a snapshot does not fit on its disk, which
 //! [`free_space`](super::free_space) tries to prevent.
 //!
-//! The node abandons the snapshot and pauses snapshots, with exponential backoff. After the pause,
-//! it only tries again if the log is large enough to need a snapshot, or if a caller asks for one.
-//! What else it must do depends on how the snapshot was being stored:
+//! The node abandons the snapshot and [pauses](super::snapshot_pause). After the pause, it tries
+//! again only if it still has a reason for a snapshot. What else it must do depends on how the
+//! snapshot was being stored:
 //!
 //! - A snapshot in its own file has no effect until it is complete, so there is nothing to undo.
 //! - A snapshot passed to `Storage::write` has already replaced its entries in memory, perhaps
@@ -11,9 +11,6 @@
 //!   instead of the snapshot.
 //! - If that snapshot came from the leader, the node has no such entries. It retries the same write
 //!   after the pause.
-//!
-//! The pause grows from 4 to 64 times the maximum election timeout. Requesting a snapshot shortens
-//! it to one timeout.
 //!
 //! # The log has priority
 //!
@@ -32,28 +29,16 @@
 //! - The snapshot belongs to another node on the same disk. Give each node its own disk or a quota.
 
 use super::NodeState;
+use crate::StorageError;
 use crate::node::Stopped;
 use crate::raft::{Entry, Position, Suffix, Write};
-use crate::{StorageError, Time};
-
-/// How long snapshots are paused after the first one fails for lack of space, in maximum election
-/// timeouts. Retries are spaced out because each attempt briefly fills the disk.
-const FIRST_PAUSE: u32 = 4;
-
-/// The pause doubles with each failure, at most this many times. It is capped because a follower
-/// that needs a snapshot has to wait until the pause ends.
-const MAX_DOUBLINGS: u32 = 4;
 
 /// The state needed to keep running, and to retry, when a snapshot does not fit on the disk.
 #[derive(Default)]
 pub(super) struct Shortage {
-    /// The number of consecutive snapshots that failed for lack of disk space.
-    failures: u32,
     /// The size in bytes of the entries that were compacted in memory but still occupy the disk,
     /// because their snapshot has not been stored.
     covered_bytes: usize,
-    /// Set while snapshots are paused because the last one did not fit on the disk.
-    pause: Option<Pause>,
     /// A fallback for a snapshot that this node has taken but not written yet. Holds the snapshot's
     /// last included index and term, and the entries that were compacted before they reached the
     /// disk. If the disk has no space for the snapshot, the node writes these entries instead.
@@ -67,13 +52,6 @@ pub(super) struct Shortage {
     pub(super) repeated: Option<Write>,
 }
 
-/// The backoff period after a snapshot failed for lack of disk space.
-#[derive(Clone, Copy)]
-struct Pause {
-    began: Time,
-    end: Time,
-}
-
 impl NodeState {
     /// Handles a snapshot that did not fit on the disk.
     pub(super) fn abandon_snapshot(&mut self, error: StorageError) {
@@ -82,47 +60,21 @@ impl NodeState {
         self.postpone_snapshots(error);
     }
 
-    /// Fails the callers waiting for a snapshot, and pauses snapshots with exponential backoff.
+    /// Fails the callers waiting for a snapshot, and pauses snapshots.
     pub(super) fn postpone_snapshots(&mut self, error: StorageError) {
-        self.pause_early_snapshots(false);
-        let shortage = &mut self.disk.shortage;
-        let timeouts = FIRST_PAUSE << shortage.failures.min(MAX_DOUBLINGS);
-        let timeout = self.raft.settings().election_timeout_max;
-        shortage.failures = shortage.failures.saturating_add(1);
-        shortage.pause = Some(Pause {
-            began: self.now,
-            end: self.now + timeout.saturating_mul(timeouts),
-        });
-        self.raft.pause_snapshots();
+        self.begin_snapshot_pause(false);
         self.pending
             .fail_snapshots(&Stopped::SnapshotAbandoned(error));
     }
 
-    /// Records that a snapshot was stored successfully, which resets the backoff and ends any
-    /// pause.
+    /// Records that a snapshot was stored successfully.
     pub(super) fn snapshot_stored(&mut self) {
-        self.disk.shortage.failures = 0;
         if !self.raft.has_unwritten_snapshot() {
             self.disk.shortage.covered_bytes = 0;
         }
         self.snapshot_attempt_ended(true);
-        self.pause_early_snapshots(true);
         self.measures.disk.snapshot_stored();
-        self.resume_snapshots();
-    }
-
-    /// When to resume snapshots after the disk was full. An explicit snapshot request shortens the
-    /// pause to one election timeout, because the operator may have freed some space.
-    pub(super) fn snapshot_pause_end(&self) -> Option<Time> {
-        let Pause { began, end } = self.disk.shortage.pause?;
-        if self.pending.awaits_snapshots() {
-            return Some(began + self.raft.settings().election_timeout_max);
-        }
-        // If the latest snapshot did not fit and is only in memory, ending the pause would write it
-        // again, and could fill the disk again. So stay paused until that write is needed: the log
-        // on disk is due for compaction, or other writes are queued behind the snapshot.
-        let is_due = self.is_compaction_due() || self.holds_write();
-        (is_due || !self.raft.has_unstored_snapshot()).then_some(end)
+        self.begin_snapshot_pause(true);
     }
 
     /// Whether the log on disk is so large that the node will retry a snapshot after the pause.
@@ -134,16 +86,8 @@ impl NodeState {
         stored >= self.raft.settings().snapshot_every
     }
 
-    /// Resumes snapshots if the pause that followed a full disk has expired.
-    pub(super) fn end_snapshot_pause(&mut self, now: Time) {
-        if self.snapshot_pause_end().is_some_and(|end| end <= now) {
-            self.renew_unstored_snapshot();
-            self.resume_snapshots();
-        }
-    }
-
-    fn resume_snapshots(&mut self) {
-        self.disk.shortage.pause = None;
+    /// Lets the protocol take, receive and write snapshots again.
+    pub(super) fn resume_snapshots(&mut self) {
         if self.raft.has_unstored_snapshot() {
             let latest = self.raft.snapshot();
             self.disk.shortage.covered = latest.map(|snapshot| (snapshot.last, Vec::new()));

@@ -20,7 +20,7 @@ pub const MIB: usize = 1 << 20;
 /// A free space that leaves no room, although the log still has space for many small entries.
 pub const TOO_LITTLE: Option<usize> = Some(MIB / 2);
 
-type NewMachine = fn(u64) -> Box<dyn StateMachine>;
+type NewMachine = Box<dyn Fn(u64) -> Box<dyn StateMachine>>;
 type NewStorage = fn(u64, &FakeDisk) -> Box<dyn Storage>;
 
 pub struct Cluster {
@@ -74,7 +74,7 @@ impl Cluster {
         Cluster {
             nodes: BTreeMap::new(),
             disks: (1..=3).map(|id| (id, FakeDisk::with_seed(id))).collect(),
-            machine: |_| Box::new(KvStore::new()),
+            machine: Box::new(|_| Box::new(KvStore::new())),
             storage: |id, disk| Box::new(open(id, disk)),
             snapshot_after_bytes: 64 * MIB,
             network: LocalNetwork::direct(),

@@ -1,9 +1,8 @@
 //! How often a node with a nearly full disk tries a snapshot.
 
-use std::sync::Mutex;
+use std::cell::Cell;
 
-use biglock::kv::KvStore;
-use biglock::{Applied, Bytes, RestoreError, StateMachine};
+use biglock::{Applied, BoxError, Bytes, RestoreError, StateMachine, Time};
 use biglock_doubles::gate::{Gate, gate};
 
 use super::ALL;
@@ -32,31 +31,28 @@ fn an_idle_node_retries_a_failed_snapshot_only_with_more_space() {
 }
 
 #[test]
-fn under_load_the_retries_become_rarer_but_find_deleted_data() {
+fn under_load_the_pause_grows_to_a_limit_so_that_deleted_data_is_found() {
     let mut cluster = after_a_failure();
-    for _ in 0..100 {
+    for _ in 0..32 {
         cluster.write(delete(1000)).unwrap();
-        cluster.pass_seconds(1);
+        cluster.pass_seconds(10);
     }
-    // The pauses have been 5, 10, 20 and 40 seconds.
-    assert_eq!(failures(&cluster), 5);
+    // The pauses double from 3.2 to 51.2 seconds, which are 64 election timeouts.
+    assert_eq!(failures(&cluster), 10);
     (0..128).for_each(|key| drop(cluster.write(delete(key)).unwrap()));
     cluster.until("room", |it| it.write(put(0)).is_ok());
 }
 
-/// A state of 2 MiB, whose first encoding waits at `ENCODING`.
-struct SlowToEncode;
+/// A state of 2 MiB with a timer that is never due. Its first encoding waits at its gate.
+struct Bulky(Option<Gate<()>>);
 
-static ENCODING: Mutex<Option<Gate<()>>> = Mutex::new(None);
-
-impl StateMachine for SlowToEncode {
+impl StateMachine for Bulky {
     fn apply(&mut self, _: Applied, _: &[u8]) -> Bytes {
         Bytes::new()
     }
 
     fn snapshot(&mut self) -> Bytes {
-        let gate = ENCODING.lock().unwrap().take();
-        gate.and_then(|gate| gate.wait());
+        self.0.take().and_then(|gate| gate.wait());
         vec![7; 2 * MIB].into()
     }
 
@@ -64,31 +60,61 @@ impl StateMachine for SlowToEncode {
         Ok(())
     }
 
+    fn next_deadline(&mut self) -> Result<Option<(Time, Bytes)>, BoxError> {
+        Ok(Some((Time::from_millis(1 << 30), Bytes::new())))
+    }
+
     fn growth_check(&self) -> Option<fn(&[u8]) -> bool> {
         Some(|_| true)
     }
 }
 
-#[test]
-fn a_slow_encoding_lengthens_the_pause_even_if_the_log_is_long() {
+fn snapshots(cluster: &Cluster, id: u64) -> u64 {
+    cluster.nodes[&id].metrics().snapshots_taken
+}
+
+/// A cluster in which only node `full` lacks room. Its snapshot has taken over four seconds.
+fn after_a_slow_snapshot(full: u64) -> Cluster {
     let (opener, encoding) = gate();
-    *ENCODING.lock().unwrap() = Some(encoding);
-    let mut cluster = Cluster::new();
-    cluster.machine = |id| match id {
-        2 => Box::new(SlowToEncode),
-        _ => Box::new(KvStore::new()),
-    };
+    let (encoding, mut cluster) = (Cell::new(Some(encoding)), Cluster::new());
+    cluster.machine =
+        Box::new(move |id| Box::new(Bulky((id == full).then(|| encoding.take()).flatten())));
     let mut cluster = cluster.started();
-    let snapshots = |it: &Cluster| it.nodes[&2].metrics().snapshots_taken;
     (0..64).for_each(|key| drop(cluster.write(put(key)).unwrap()));
-    // The encoding takes at least four of these five seconds.
-    cluster.limit(&[2], Some(9 * MIB));
+    cluster.limit(&[full], Some(9 * MIB));
     opener.send(());
     cluster.settle();
-    assert_eq!(snapshots(&cluster), 1);
+    assert_eq!(snapshots(&cluster, full), 1);
+    cluster
+}
 
-    (0..40).for_each(|key| drop(cluster.write(put(key)).unwrap()));
+#[test]
+fn a_slow_encoding_lengthens_the_pause_even_if_the_log_is_long() {
+    let mut cluster = after_a_slow_snapshot(2);
+    (0..34).for_each(|key| drop(cluster.write(put(key)).unwrap()));
     cluster.pass_seconds(30);
-    assert_eq!(snapshots(&cluster), 1);
-    cluster.until("second snapshot", |it| snapshots(it) == 2);
+    assert_eq!(snapshots(&cluster, 2), 1);
+    cluster.until("second snapshot", |it| snapshots(it, 2) == 2);
+}
+
+#[test]
+fn a_node_that_the_majority_does_not_need_stays_within_its_reserve() {
+    for full in [1, 2] {
+        let mut cluster = after_a_slow_snapshot(full);
+        (0..400).for_each(|key| drop(cluster.write(put(key)).unwrap()));
+        assert_eq!(cluster.running(), ALL, "a node has exited");
+        let last = cluster.leader().status().last_log.index;
+        cluster.until("catch-up", |it| {
+            it.nodes[&full].status().applied_index >= last
+        });
+    }
+}
+
+#[test]
+fn the_no_ops_for_a_pending_timer_cause_no_snapshots() {
+    let mut cluster = after_a_slow_snapshot(2);
+    cluster.limit(ALL, Some(6 * MIB));
+    cluster.until("warning", |it| it.leader().status().disk.lacks_room);
+    cluster.pass_seconds(20);
+    assert_eq!(snapshots(&cluster, 1), 1);
 }

@@ -53,13 +53,14 @@ impl Raft {
         self.acknowledge(from, heartbeat);
     }
 
-    /// Whether so many entries are waiting to be applied that this follower drops new ones, which
-    /// the leader will resend.
+    /// Whether so many entries are waiting to be applied or compacted that this follower drops new
+    /// ones, which the leader will resend.
     ///
     /// Always false if none of the waiting entries is committed. Committing them may require
     /// further entries, so dropping those could block the follower forever.
     fn backlog_is_full(&self) -> bool {
-        self.unapplied > self.settings.max_unapplied && self.applied < self.commit
+        let is_behind = self.unapplied > self.settings.max_unapplied && self.applied < self.commit;
+        is_behind || events::lacks_room(self)
     }
 
     /// "Reply false if log doesn't contain an entry at prevLogIndex whose term matches prevLogTerm"
