@@ -9,6 +9,7 @@ mod threads;
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
 use std::panic::Location;
+use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -29,6 +30,7 @@ const POISONED: &str = "a panic ends the whole execution";
 std::thread_local! {
     static TAKEN: Cell<u64> = const { Cell::new(0) };
     static WOKEN: Cell<u64> = const { Cell::new(0) };
+    static RUNS_ONCE: Cell<bool> = const { Cell::new(false) };
     static SPINS: Cell<bool> = const { Cell::new(false) };
     static HOOK: Cell<Option<OperationHook>> = const { Cell::new(None) };
     static EXPIRY_HOOK: Cell<Option<ExpiryHook>> = const { Cell::new(None) };
@@ -219,21 +221,30 @@ impl Default for AtomicU32 {
 impl AtomicU32 {
     pub(super) fn load(&self, _: Ordering) -> u32 {
         let counter = self.0.as_ref().expect("spinning is set first");
-        *counter.acquire().0
+        *counter.acquire()
     }
 
     pub(super) fn fetch_add(&self, more: u32, _: Ordering) {
         if let Some(counter) = &self.0 {
-            *counter.acquire().0 += more;
+            *counter.acquire() += more;
         }
     }
 }
 
 /// A mutex that the checker schedules.
-pub struct Mutex<T>(checked::Mutex<T>, MutexId);
+pub struct Mutex<T>(Inner<T>, MutexId);
 
-/// Loom's mutex guard, paired with a token that records which thread holds the mutex.
-type Held<'a, T> = (checked::MutexGuard<'a, T>, Holding);
+enum Inner<T> {
+    Looms(checked::Mutex<T>),
+    /// For [`run_once`]. Loom counts a thread's locks in 16 bits, which a simulation exceeds.
+    Plain(std::sync::Mutex<T>),
+}
+
+enum Held<'a, T> {
+    /// Loom's mutex guard, paired with a token that records which thread holds the mutex.
+    Looms(checked::MutexGuard<'a, T>, Holding),
+    Plain(std::sync::MutexGuard<'a, T>),
+}
 
 /// A mutex guard with parking_lot's interface. Loom's `Condvar::wait` takes the guard by value,
 /// while parking_lot's borrows it, so the inner guard is in an `Option` that is empty during a
@@ -243,7 +254,12 @@ pub struct MutexGuard<'a, T>(Option<Held<'a, T>>, &'a Mutex<T>);
 impl<T> Mutex<T> {
     /// An unlocked mutex.
     pub fn new(value: T) -> Mutex<T> {
-        Mutex(checked::Mutex::new(value), MutexId::new())
+        let inner = if RUNS_ONCE.get() {
+            Inner::Plain(value.into())
+        } else {
+            Inner::Looms(checked::Mutex::new(value))
+        };
+        Mutex(inner, MutexId::new())
     }
 
     /// Waits for the lock and takes it.
@@ -257,7 +273,12 @@ impl<T> Mutex<T> {
     }
 
     fn acquire(&self) -> Held<'_, T> {
-        (self.0.lock().expect(POISONED), self.1.hold())
+        match &self.0 {
+            Inner::Looms(mutex) => Held::Looms(mutex.lock().expect(POISONED), self.1.hold()),
+            Inner::Plain(mutex) => {
+                Held::Plain(mutex.lock().unwrap_or_else(PoisonError::into_inner))
+            }
+        }
     }
 }
 
@@ -285,13 +306,32 @@ impl<T> Drop for MutexGuard<'_, T> {
 impl<T> Deref for MutexGuard<'_, T> {
     type Target = T;
     fn deref(&self) -> &T {
-        &self.0.as_ref().expect("held except inside a wait").0
+        self.0.as_ref().expect("held except inside a wait")
     }
 }
 
 impl<T> DerefMut for MutexGuard<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
-        &mut self.0.as_mut().expect("held except inside a wait").0
+        self.0.as_mut().expect("held except inside a wait")
+    }
+}
+
+impl<T> Deref for Held<'_, T> {
+    type Target = T;
+    fn deref(&self) -> &T {
+        match self {
+            Held::Looms(guard, _) => guard,
+            Held::Plain(guard) => guard,
+        }
+    }
+}
+
+impl<T> DerefMut for Held<'_, T> {
+    fn deref_mut(&mut self) -> &mut T {
+        match self {
+            Held::Looms(guard, _) => guard,
+            Held::Plain(guard) => guard,
+        }
     }
 }
 
@@ -329,12 +369,13 @@ impl Sleepers {
         let held = guard.0.take().expect("held when a wait begins");
         let mutex = guard.1;
         self.asleep.fetch_add(1, Ordering::Relaxed);
-        guard.0 = Some(match &self.kind {
-            Kind::Looms(condvar) => {
-                drop(held.1);
-                (condvar.wait(held.0).expect(POISONED), mutex.1.hold())
+        guard.0 = Some(match (&self.kind, held) {
+            (_, Held::Plain(_)) => panic!("the only thread of a simulation would wait for ever"),
+            (Kind::Looms(condvar), Held::Looms(held, holding)) => {
+                drop(holding);
+                Held::Looms(condvar.wait(held).expect(POISONED), mutex.1.hold())
             }
-            Kind::Parked(parked) => parked.wait(mutex.1, held, || mutex.acquire()),
+            (Kind::Parked(parked), held) => parked.wait(mutex.1, held, || mutex.acquire()),
         });
         report(Location::caller(), Operation::Resume);
     }

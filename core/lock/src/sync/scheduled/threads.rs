@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use loom::thread;
 
-use super::{Mutex, MutexGuard, Operation, POISONED, report};
+use super::{Mutex, MutexGuard, Operation, POISONED, RUNS_ONCE, report};
 
 /// The stack size of a spawned thread, in machine words. Loom's default of 32 kB overflows when an
 /// assertion formats its message.
@@ -47,17 +47,19 @@ pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<Joi
 }
 
 /// Runs `body` in a single execution, without a search. This lets a long single-threaded test, such
-/// as a simulation, use locks.
+/// as a simulation, use locks. Loom does not schedule them, so `body` must start no thread.
 pub fn run_once(body: impl FnOnce() + Clone + Send + Sync + 'static) {
     let mut builder = loom::model::Builder::new();
-    // Loom counts each use of a lock as a branch.
-    builder.max_branches = 1 << 20;
+    builder.max_branches = 1000;
     builder.expect_explicit_explore = true;
     // Ignore the `LOOM_*` environment variables.
     (builder.max_permutations, builder.max_duration) = (None, None);
     (builder.checkpoint_file, builder.location, builder.log) = (None, false, false);
     builder.check(move || {
         crate::sync::begin_execution();
+        // Loom would count each broadcast on its own condition variable.
+        crate::sync::set_parking(true);
+        RUNS_ONCE.set(true);
         // The stack of loom's first thread is small, and cannot be configured.
         let spawned = thread::Builder::new()
             .stack_size(8 * STACK)
@@ -66,6 +68,7 @@ pub fn run_once(body: impl FnOnce() + Clone + Send + Sync + 'static) {
             .expect("loom starts a thread")
             .join()
             .expect(POISONED);
+        RUNS_ONCE.set(false);
     });
 }
 
