@@ -16,8 +16,8 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use biglock_verify::simulator::lab::Test;
 use biglock_verify::simulator::lab::seeds::{Until, run_until};
-use biglock_verify::simulator::lab::{ALL, Test};
 use clap::Parser;
 
 /// Runs the lab suite with new seeds on all cores.
@@ -54,8 +54,7 @@ fn main() -> ExitCode {
         );
         return ExitCode::FAILURE;
     }
-    let tests: Vec<&Test> = ALL
-        .iter()
+    let tests: Vec<&Test> = biglock_verify::labs::all()
         .filter(|test| test.name.contains(&options.filter))
         .collect();
     if tests.is_empty() {

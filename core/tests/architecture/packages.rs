@@ -39,6 +39,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("net-udp", &["biglock"]),
     ("verify/doubles", &["biglock"]),
     ("verify/launcher", &[]),
+    (
+        "verify/site",
+        &["biglock", "biglock-doubles", "biglock-udp"],
+    ),
     ("verify/report", &["biglock-suggestions"]),
     ("verify/spec", &["biglock", "biglock-verify-report"]),
     (
@@ -54,6 +58,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "biglock",
             "biglock-doubles",
+            "biglock-site",
             "biglock-spec",
             "biglock-udp",
             "biglock-verify-report",

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 
 use biglock_doubles::sweep;
+use biglock_site::host::{Fault, Faults, Host, Socket};
 use fastrand::Rng;
 
 use crate::virtual_time::cluster::Cluster;
-use crate::virtual_time::host::{Fault, Faults, Host, Socket};
 use crate::virtual_time::network::{Batches, FAST, Uplink};
 use crate::virtual_time::service::Service;
 use crate::virtual_time::{MILLISECOND, SECOND};

@@ -1,7 +1,6 @@
 //! The shipped transport on a network in virtual time. One thread takes all its turns.
 
 pub mod cluster;
-pub mod host;
 pub mod network;
 pub mod service;
 

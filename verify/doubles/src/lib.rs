@@ -3,9 +3,11 @@
 mod altered;
 pub mod disk;
 mod first_start;
+pub mod network;
 mod storage;
 pub mod sweep;
 mod transport;
+pub mod turns;
 
 #[cfg(feature = "harnesses")]
 pub mod cluster;
@@ -18,8 +20,6 @@ pub mod gate;
 #[cfg(feature = "harnesses")]
 pub mod manual_time;
 #[cfg(feature = "harnesses")]
-pub mod network;
-#[cfg(feature = "harnesses")]
 mod steps;
 #[cfg(feature = "harnesses")]
 pub mod udp;
@@ -30,7 +30,7 @@ pub mod wrapper;
 
 pub use altered::altered;
 pub use first_start::open_or_create;
-pub use storage::{HookedStorage, SharedStorage};
+pub use storage::{EagerStorage, HookedStorage, SharedStorage};
 pub use transport::HookedTransport;
 
 /// Polls `future` once, which starts its operation. The returned future has the same result.

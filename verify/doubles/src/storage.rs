@@ -1,9 +1,16 @@
-//! Test doubles for `Storage`: one whose contents outlive its node, and a wrapper with hooks.
+//! Test doubles for `Storage`: one whose contents outlive its node, a wrapper with hooks, and the
+//! real storage without its thread.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use biglock::disk_parts::Sizes;
 use biglock::raft::Identity;
-use biglock::{Batch, LogReader, Outside, SnapshotStore, Storage, StorageError, Stored};
+use biglock::{
+    Batch, Clock, DiskStorage, LogReader, NodeId, Outside, SnapshotStore, Storage, StorageError,
+    Stored,
+};
+
+use crate::disk::FakeDisk;
 
 /// An in-memory storage whose clones share their contents, so the data can outlive a node.
 ///
@@ -155,5 +162,38 @@ impl Storage for HookedStorage {
         if self.has_files {
             self.inner.release_locks();
         }
+    }
+}
+
+/// A `DiskStorage` on a fake disk. It has no thread, and does its background work in `write`.
+pub struct EagerStorage(DiskStorage);
+
+impl EagerStorage {
+    /// Opens or creates the storage of node `id`.
+    pub fn open(disk: &FakeDisk, id: u64, clock: Clock) -> Result<EagerStorage, StorageError> {
+        let folder = Arc::new(disk.clone());
+        DiskStorage::open_in(folder, NodeId(id), Sizes::default(), clock).map(EagerStorage)
+    }
+}
+
+impl Storage for EagerStorage {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.0.load(outside)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        self.0.write(outside, batch).inspect(|()| self.0.run_jobs())
+    }
+
+    fn identity(&mut self, outside: &Outside) -> Result<Option<Identity>, StorageError> {
+        self.0.identity(outside)
+    }
+
+    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
+        self.0.snapshot_store()
+    }
+
+    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
+        self.0.log_reader()
     }
 }

@@ -36,7 +36,7 @@ use biglock_spec::invariants::{check_read, enforce};
 use biglock_spec::snapshot_files::SnapshotFiles;
 use bytes::Bytes;
 
-pub(crate) use self::cluster::{Cluster, Loops, Member};
+pub(crate) use self::cluster::{Cluster, Member};
 use self::facts::Facts;
 pub use self::fakes::Machine;
 use self::fakes::{Commands, ModelDisk, ModelMachine, ModelWire, Watch};
@@ -45,12 +45,13 @@ pub(crate) use self::samples::{refusal, request_with_log};
 pub(crate) use self::setup::{
     await_snapshot, finish_election, miss_heartbeat, run_election, run_loop,
 };
-pub(crate) use self::started::{Due, Failure, HEARTBEAT, Host, Moment, THREADS};
+pub(crate) use self::started::{Failure, HEARTBEAT, Host, Moment};
 pub(crate) use self::task::{Task, block_on};
 use self::user_code::JudgedMachine;
 use crate::checker;
 use crate::harness::Run;
 use crate::history::Event;
+pub(crate) use biglock_doubles::turns::{Due, Loops, THREADS};
 
 /// The election timeout in the models. It need not be randomised, because time passes only when a
 /// model's thread advances the clock.

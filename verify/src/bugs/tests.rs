@@ -19,9 +19,7 @@ fn exists(check: &Check) -> bool {
             let mut kept = golden.iter().flat_map(|golden| golden.lines());
             kept.any(|line| line.split_whitespace().next() == Some(name))
         }
-        Check::Test { target, name, .. } if target == "lab" => {
-            biglock_simulator::lab::find(name).is_some()
-        }
+        Check::Test { target, name, .. } if target == "lab" => crate::labs::find(name).is_some(),
         Check::Test {
             package,
             target,

@@ -17,6 +17,36 @@ macro_rules! tests {
 
 biglock_verify::lab_suite!(tests);
 
+mod udp_swarm {
+    use std::collections::BTreeSet;
+
+    use biglock_site::swarm;
+
+    #[test]
+    fn any_faults() {
+        super::lab::run_at_chosen_depth(&biglock_verify::labs::UDP_SWARM);
+    }
+
+    #[test]
+    fn a_seed_replays() {
+        let first = swarm::run(1);
+        assert_eq!(first, swarm::run(1));
+    }
+
+    #[test]
+    fn goals_are_reached() {
+        if !biglock_doubles::sweep::is_full() {
+            return;
+        }
+        let mut reached = BTreeSet::new();
+        let has_all = (1..=100).any(|seed| {
+            reached.extend(swarm::run(seed).goals);
+            reached.len() == swarm::GOALS
+        });
+        assert!(has_all, "the runs reach only the goals {reached:?}");
+    }
+}
+
 #[test]
 fn a_majority_keeps_serving_after_a_faulty_leader_steps_down() {
     lab::swarm::a_faulty_leader_steps_down_late();

@@ -1,16 +1,14 @@
 //! Three real nodes with manual clocks, each on a fake disk whose size the test controls.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use biglock::disk_parts::Sizes;
 use biglock::kv::{Command, KvStore};
 use biglock::{
-    Batch, Bytes, Clock, Config, DiskStorage, LocalNetwork, LogReader, Node, NodeId, Outside,
-    ProposeError, SessionReply, SessionRequest, SnapshotStore, StateMachine, Storage, StorageError,
-    Stored,
+    Bytes, Clock, Config, LocalNetwork, Node, ProposeError, SessionReply, SessionRequest,
+    StateMachine, Storage,
 };
+use biglock_doubles::EagerStorage;
 use biglock_doubles::disk::FakeDisk;
 use biglock_doubles::manual_time::{settle, tick};
 use biglock_doubles::watchdog::start_node;
@@ -33,30 +31,8 @@ pub struct Cluster {
     millis: u64,
 }
 
-/// A storage that does its background work in `write`, so that none is left when its node rests.
-pub struct EagerStorage(DiskStorage);
-
 pub fn open(id: u64, disk: &FakeDisk) -> EagerStorage {
-    let (folder, clock) = (Arc::new(disk.clone()), Clock::monotonic());
-    EagerStorage(DiskStorage::open_in(folder, NodeId(id), Sizes::default(), clock).unwrap())
-}
-
-impl Storage for EagerStorage {
-    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-        self.0.load(outside)
-    }
-
-    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.0.write(outside, batch).inspect(|()| self.0.run_jobs())
-    }
-
-    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
-        self.0.snapshot_store()
-    }
-
-    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
-        self.0.log_reader()
-    }
+    EagerStorage::open(disk, id, Clock::monotonic()).unwrap()
 }
 
 /// A command that stores 32 KiB.

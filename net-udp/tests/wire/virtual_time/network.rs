@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use biglock::{Clock, Time};
 use biglock_doubles::network::{Link, VirtualNetwork};
+use biglock_site::host::Parcel;
 use fastrand::Rng;
 
 /// The headers of IPv4 and UDP, in bytes.
@@ -44,9 +45,6 @@ pub enum Batches {
     /// A batch is lost if it does not fit into a queue of this many bytes.
     LostAtQueue(usize),
 }
-
-/// The datagrams of one call, and the other host.
-pub type Parcel = (SocketAddr, Vec<Vec<u8>>);
 
 pub struct Network {
     pub link: Uplink,

@@ -11,13 +11,13 @@ use biglock::{
     Clock, Config, Inbox, MemoryStorage, Message, Node, NodeId, Outside, Transport, TransportError,
 };
 use biglock_doubles::{manual_time, watchdog};
+use biglock_site::host::{Host, Socket};
 use biglock_udp::codec::MAX_LONG;
 use biglock_udp::internals::{
     Batch, CLIENT_RECEIVE_BUFFER, ClientDatagrams, ClientSystem, Datagrams, HostLookups, Received,
 };
 use biglock_udp::{Client, ClientConfig, NodeAddress, UdpConfig};
 
-use super::host::{Host, Socket};
 use super::network::{Network, Uplink, address};
 
 const NODE: usize = 0;

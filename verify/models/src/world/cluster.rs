@@ -4,61 +4,17 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use biglock::node::{NodeThreads, OpenSnapshots};
-use biglock::raft::{Ballot, ProcessCheck};
+use biglock::node::NodeThreads;
+use biglock::raft::ProcessCheck;
 use biglock::{Change, Inbox, Message, Node, NodeId, Outside, RoleKind, Term, Time};
 
-use super::started::{Due, HEARTBEAT, Host, THREADS};
-use super::{TIMEOUT, World};
+use super::started::{HEARTBEAT, Host};
+use super::{Due, Loops, THREADS, TIMEOUT, World};
 use crate::checker;
 
 /// The maximum number of steps (loop iterations and deliveries) without the clock advancing. No
 /// event causes this much work, so reaching the limit indicates a livelock.
 const MAX_TURNS: usize = 500;
-
-/// The state that a real node's threads keep in local variables between loop iterations.
-#[derive(Default)]
-pub(crate) struct Loops {
-    ballot: Option<Ballot>,
-    open: OpenSnapshots,
-    /// The names of this node's background threads that `Cluster` must not run. The model will run
-    /// the next loop iteration of each of those threads itself.
-    reserved: Vec<&'static str>,
-}
-
-impl Loops {
-    /// Returns the earliest time at which one of the node's threads has work, and that thread's
-    /// name.
-    pub(crate) fn next_turn(&self, due: Due) -> (Time, &'static str) {
-        let times = self.times(due).map(|time| time.unwrap_or(Time::NEVER));
-        let first = times.into_iter().zip(THREADS).min();
-        first.expect("a node has threads")
-    }
-
-    /// The time at which each of the [`THREADS`] next has work, if any.
-    fn times(&self, mut due: Due) -> [Option<Time>; 6] {
-        if self.ballot.is_some() {
-            due.threads[0] = due.counting;
-        }
-        due.threads
-    }
-
-    /// Runs one loop iteration of the node thread named `thread`. Blocks until that thread has work
-    /// or the node stops.
-    pub(crate) fn turn(&mut self, thread: &'static str, node: &NodeThreads) {
-        let outside = &mut Outside::claim(thread);
-        let _stopped = match thread {
-            "election" => node
-                .election_turn(outside, self.ballot.take())
-                .map(|next| self.ballot = next),
-            "leader" => node.leader_turn(outside),
-            "disk" => node.disk_turn(outside),
-            "apply" => node.apply_turn(outside),
-            "snapshot" => node.snapshot_turn(outside),
-            _ => node.transfer_turn(outside, &mut self.open),
-        };
-    }
-}
 
 /// A node of the cluster, with its fake environment and the state of its threads' loops.
 #[derive(Clone)]

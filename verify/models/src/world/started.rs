@@ -23,17 +23,12 @@ use bytes::Bytes;
 use loom::thread::{self, Thread, ThreadId};
 
 use super::fakes::{ModelDisk, ModelMachine, ModelWire, Watch};
-use super::{MAX_PAYLOAD, TIMEOUT, Wire, World};
+use super::{Due, MAX_PAYLOAD, TIMEOUT, Wire, World};
 use crate::history::View;
 use crate::{checker, places};
 
 /// The heartbeat interval of the nodes that this module builds.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(40);
-
-/// The names of the background threads that `Node::start` spawns.
-pub(crate) const THREADS: [&str; 6] = [
-    "election", "leader", "disk", "apply", "snapshot", "transfer",
-];
 
 /// A failure that a model can inject into a node's storage, transport or state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,38 +112,6 @@ pub(crate) struct Moment {
     pub(crate) now: Time,
     /// The index of `view` in `Record::views`.
     position: usize,
-}
-
-/// When each of a node's threads next has work. `Time::ZERO` means now, and `None` means that no
-/// work is scheduled.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Due {
-    /// When the election thread next has work if it is counting votes. During a campaign, this time
-    /// is used instead of `threads[0]`.
-    pub(crate) counting: Option<Time>,
-    /// One time for each thread, in the order of [`THREADS`].
-    pub(crate) threads: [Option<Time>; 6],
-}
-
-impl Due {
-    pub(crate) fn of(state: &NodeState) -> Due {
-        if state.stopped().is_some() {
-            return Due::default();
-        }
-        let (raft, now_if) = (&state.raft, |has_work: bool| has_work.then_some(Time::ZERO));
-        let is_over = raft.campaign_running().is_none() || raft.standing().is_some();
-        Due {
-            counting: now_if(is_over).or(raft.next_check()),
-            threads: [
-                raft.election_deadline(),
-                state.upkeep_due(),
-                now_if(state.has_write()),
-                now_if(state.has_apply_work()),
-                now_if(state.has_frozen()),
-                now_if(state.has_chunks()),
-            ],
-        }
-    }
 }
 
 /// Wraps a basic fake, such as `ModelDisk`, to add the assertions and failure injection of a

@@ -1,9 +1,9 @@
 //! Models that run the production UDP client in virtual time, against production nodes and servers
 //! and with the real wire format.
 //!
-//! Whenever the client blocks on its fake socket (module `system`), the simulated nodes and network
-//! (module `site`) run. Each model chooses a cluster layout and the faults that may occur. The
-//! `caller` module checks the result of every call, and `site` checks that the client does not use
+//! Whenever the client blocks on its fake socket (module `system`), the nodes and the network of a
+//! [site](biglock_site) run. Each model chooses a cluster layout and the faults that may occur. The
+//! `caller` module checks the result of every call, and `scene` checks that the client does not use
 //! the wrong cluster.
 //!
 //! The client's sends can also fail. No further fault is injected while the client is cut off. In
@@ -14,12 +14,13 @@ mod caller;
 mod changes;
 mod faults;
 mod machine;
-mod site;
+mod scene;
 mod system;
 
 use std::time::Duration;
 
 use biglock::NodeId;
+use biglock_site::State::{Killed, Silent};
 use biglock_udp::{Client, ClientConfig};
 
 use self::caller::{CALL_TIMEOUT, Caller, EXPIRES, IN_DOUBT, PATIENCE, SUCCEEDS, TWO_SENDERS};
@@ -27,8 +28,7 @@ use self::faults::Fault::{self, *};
 use self::faults::SERVICES;
 use self::machine::ASKS_FOR_MEDIUM;
 use self::machine::Owner::{Anonymous, Other};
-use self::machine::State::{Killed, Silent};
-use self::site::{LATENCY, Site};
+use self::scene::{LATENCY, Scene};
 use self::system::{NOT_SENT, STALE_ACK, STALE_FRAGMENT, STALE_REPLY, STALE_TRANSFER};
 use super::network::LONG;
 use super::process::{CLUSTER, address, config, wide};
@@ -149,8 +149,8 @@ fn listing(ids: &[u64]) -> ClientConfig {
     ClientConfig::new(CLUSTER, ids.iter().map(|id| (NodeId(*id), address(*id))))
 }
 
-fn three_nodes(world: &World) -> Site {
-    Site::new(world, &[1, 2, 3].map(|id| config(id, false)))
+fn three_nodes(world: &World) -> Scene {
+    Scene::new(world, &[1, 2, 3].map(|id| config(id, false)))
 }
 
 fn write_and_read(mut caller: Caller, budget: &[&'static [Fault]]) {
@@ -161,7 +161,7 @@ fn write_and_read(mut caller: Caller, budget: &[&'static [Fault]]) {
 }
 
 fn one_node(world: &World) {
-    let caller = Caller::new(Site::new(world, &[config(1, false)]), listing(&[1]));
+    let caller = Caller::new(Scene::new(world, &[config(1, false)]), listing(&[1]));
     write_and_read(
         caller,
         &[
@@ -174,7 +174,7 @@ fn one_node(world: &World) {
 fn idle(world: &World) {
     let (node, mut client) = (config(1, world.choose([false, true])), listing(&[1]));
     client.keys = node.keys.clone();
-    let mut caller = Caller::new(Site::new(world, &[node]), client);
+    let mut caller = Caller::new(Scene::new(world, &[node]), client);
     caller.write(1);
     caller.pause(world.choose([PATIENCE - 50 * LATENCY, PATIENCE + CALL_TIMEOUT]));
     write_and_read(caller, &[&[Lost, Replayed, RepliesLost]]);
@@ -196,8 +196,8 @@ fn failover(world: &World) {
 fn fragments(world: &World) {
     let [one, two, three] = [1, 2, 3].map(|id| config(id, false));
     let follower = world.choose([wide, |narrow| narrow]);
-    let site = Site::new(world, &[wide(one), follower(two), follower(three)]);
-    let mut caller = Caller::new(site, listing(&[1, 2, 3]));
+    let scene = Scene::new(world, &[wide(one), follower(two), follower(three)]);
+    let mut caller = Caller::new(scene, listing(&[1, 2, 3]));
     caller.write(1);
     caller.allow(&[world.choose([STOPS, OF_A_DATAGRAM])]);
     caller.write(LONG);
@@ -242,8 +242,8 @@ fn same_port(world: &World) {
     let has_key = world.choose([false, true]);
     let (node, mut client) = (config(1, has_key), listing(&[1]));
     client.keys = node.keys.clone();
-    let site = Site::new(world, &[if is_wide { wide(node) } else { node }]);
-    let mut caller = Caller::new(site, client.clone());
+    let scene = Scene::new(world, &[if is_wide { wide(node) } else { node }]);
+    let mut caller = Caller::new(scene, client.clone());
     // Choose how many round trips the first client completes; the maximum lets its call finish.
     // With a key, fetching the replay protection ticket takes one more round trip.
     let round_trips = round_trips + u32::from(has_key);
@@ -285,12 +285,12 @@ fn other_cluster(world: &World) {
 /// Creates a client that reaches the cluster only through a proxy (the *service*), and makes two
 /// calls. Resolving the proxy's host name takes `lookup_time`.
 fn behind_a_service(world: &World, lookup_time: Duration) -> Caller {
-    let mut site = Site::new(world, &[1, 2, 3].map(|id| wide(config(id, false))));
-    site.service = Some(address(SERVICES[0]));
-    site.lookup_time = lookup_time;
-    site.calm_from = site.now() + site.lookup_time;
+    let mut scene = Scene::new(world, &[1, 2, 3].map(|id| wide(config(id, false))));
+    scene.service = Some(address(SERVICES[0]));
+    scene.lookup_time = lookup_time;
+    scene.calm_from = scene.now() + scene.lookup_time;
     let name = HOST.parse().expect("a host name");
-    let mut caller = Caller::new(site, ClientConfig::from_addresses(CLUSTER, [name]));
+    let mut caller = Caller::new(scene, ClientConfig::from_addresses(CLUSTER, [name]));
     caller.write(1);
     caller.write(1);
     caller
@@ -318,10 +318,11 @@ fn service(world: &World) {
 
 /// Another cluster already has the first address when the client starts.
 fn choice(world: &World) {
-    let mut site = three_nodes(world);
-    site.calm_from = site.now() + AddressReused(world.choose([Other, Anonymous])).change(&mut site);
-    site.is_client_new = true;
-    let mut caller = Caller::new(site, listing(&[1, 2, 3]));
+    let mut scene = three_nodes(world);
+    scene.calm_from =
+        scene.now() + AddressReused(world.choose([Other, Anonymous])).change(&mut scene);
+    scene.is_client_new = true;
+    let mut caller = Caller::new(scene, listing(&[1, 2, 3]));
     caller.allow(&[OF_A_DATAGRAM]);
     if world.choose([false, true]) {
         caller.read();

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use biglock::Time;
+use biglock_site::{Scenario, State};
 use biglock_udp::codec::SAFE_DATAGRAM;
 use biglock_udp::internals::ClientSystem;
 use biglock_udp::{Client, ClientConfig, ClientError};
 use bytes::Bytes;
 
 use super::faults::Fault;
-use super::machine::{ASKS_FOR_LONG, Owner, PADDING, State, padding};
-use super::site::{LATENCY, Site};
+use super::machine::{ASKS_FOR_LONG, Owner, PADDING, padding};
+use super::scene::{LATENCY, Scene};
 use super::system::{FakeSystem, Usage};
 use crate::models::udp::CHECKED;
 use crate::models::udp::network::{CLIENT, LONG};
@@ -51,15 +52,15 @@ pub(super) struct Caller {
 /// Creates a production client on the fake system. All clients get the same address and port.
 fn new_client(system: &FakeSystem, mut config: ClientConfig, seed: u64) -> Client {
     config.insecure = true;
-    let (socket, clock) = ((address(CLIENT), seed), system.state().site.clock.clone());
+    let (socket, clock) = ((address(CLIENT), seed), system.state().scene.site.clock());
     let surroundings = ClientSystem::with_one_socket(system.clone(), socket, clock);
     Client::over(config, surroundings).expect("the configuration is valid")
 }
 
 impl Caller {
-    pub(super) fn new(site: Site, mut config: ClientConfig) -> Caller {
+    pub(super) fn new(scene: Scene, mut config: ClientConfig) -> Caller {
         (config.timeout, config.patience) = (CALL_TIMEOUT, PATIENCE);
-        let system = FakeSystem::new(site);
+        let system = FakeSystem::new(scene);
         Caller {
             client: new_client(&system, config, 1),
             system,
@@ -83,18 +84,18 @@ impl Caller {
         // socket discards everything that this client sends.
         (config.timeout, config.patience) = (lifetime, PATIENCE);
         let end = self.now() + lifetime;
-        self.system.state().site.killed_at = Some(end);
+        self.system.state().scene.killed_at = Some(end);
         let client = new_client(&self.system, config, 2);
         let _ = call(&client, vec![self.number; length].into());
         drop(client);
-        let site = &mut self.system.state().site;
-        site.killed_at = None;
-        site.arrived.clear();
+        let scene = &mut self.system.state().scene;
+        scene.killed_at = None;
+        scene.arrived.clear();
     }
 
     /// From now on, allows at most one fault from each list in `budget`.
     pub(super) fn allow(&self, budget: &[&'static [Fault]]) {
-        self.system.state().site.budget = budget.into();
+        self.system.state().scene.budget = budget.into();
     }
 
     /// A clone of the client, for calls that this type does not check.
@@ -104,12 +105,11 @@ impl Caller {
 
     /// Delivers the datagrams that were held back during such calls.
     pub(super) fn release_held(&self) {
-        (0..2).for_each(|_| self.system.state().site.end_call());
+        (0..2).for_each(|_| self.system.state().scene.end_call());
     }
 
     pub(super) fn pause(&mut self, time: Duration) {
-        let site = &mut self.system.state().site;
-        site.run(site.now() + time, |_| false);
+        self.system.state().scene.pass(time);
         self.settled = None;
     }
 
@@ -130,9 +130,9 @@ impl Caller {
 
     /// Simulates overloaded nodes, by holding back all client requests until `time` has passed.
     pub(super) fn delay_requests(&mut self, time: Duration) {
-        let site = &mut self.system.state().site;
-        site.requests_wait_until = site.now() + time;
-        site.calm_from = site.calm_from.max(site.requests_wait_until);
+        let scene = &mut self.system.state().scene;
+        scene.requests_wait_until = scene.now() + time;
+        scene.calm_from = scene.calm_from.max(scene.requests_wait_until);
     }
 
     pub(super) fn read(&mut self) {
@@ -143,19 +143,16 @@ impl Caller {
     /// Several nodes may start sending it, but at most one of those still running may get past the
     /// halfway point, which is a few send windows in.
     pub(super) fn read_long(&mut self) {
-        self.system.state().site.fragment_bytes.clear();
+        self.system.state().scene.fragment_bytes.clear();
         self.settled = None;
         self.ask(ASKS_FOR_LONG);
         let state = self.system.state();
-        let running = state
-            .site
-            .machines
-            .iter()
-            .filter(|it| it.state == State::Runs);
-        let sent = running.filter_map(|it| state.site.fragment_bytes.get(&it.address()));
+        let machines = state.scene.site.machines.iter();
+        let running = machines.filter(|(_, it)| it.state() == State::Runs);
+        let sent = running.filter_map(|(at, _)| state.scene.fragment_bytes.get(at));
         let sent = Vec::from_iter(sent.copied());
         if sent.len() > 1 {
-            state.site.world.reached(TWO_SENDERS);
+            state.scene.world.reached(TWO_SENDERS);
         }
         drop(state);
         self.check(
@@ -185,9 +182,9 @@ impl Caller {
     pub(super) fn snapshot(&mut self, node: u64) {
         self.system.state().usage = Usage::default();
         let is_taken = self.client.snapshot(node).is_ok();
-        let has_faults = !self.system.state().site.faults.is_empty();
+        let has_faults = !self.system.state().scene.faults.is_empty();
         self.check(is_taken || has_faults, "a snapshot fails without a cause");
-        self.system.state().site.end_call();
+        self.system.state().scene.end_call();
         self.settled = None;
     }
 
@@ -196,12 +193,12 @@ impl Caller {
     pub(super) fn finish(mut self) {
         self.allow(&[]);
         self.write(1);
-        let calm_from = self.system.state().site.calm_from;
+        let calm_from = self.system.state().scene.calm_from;
         if self.settled.is_none_or(|since| since < calm_from) {
             self.pause(calm_from.since(self.now()) + 4 * LATENCY);
             self.write(1);
         }
-        let world = self.system.state().site.world.clone();
+        let world = self.system.state().scene.world.clone();
         if self
             .log([Owner::Own])
             .iter()
@@ -225,12 +222,12 @@ impl Caller {
         let taken = self.now().since(begun);
         self.check_cost(begun, taken, length);
         let mut state = self.system.state();
-        let site = &mut state.site;
-        site.end_call();
+        let scene = &mut state.scene;
+        scene.end_call();
         let has_reason = match &result {
             Ok(_) => {
-                if begun < site.calm_from {
-                    site.world.reached(SUCCEEDS);
+                if begun < scene.calm_from {
+                    scene.world.reached(SUCCEEDS);
                 }
                 true
             }
@@ -238,10 +235,12 @@ impl Caller {
                 taken >= CALL_TIMEOUT
             }
             Err(ClientError::SessionExpired) => {
-                site.world.reached(EXPIRES);
-                std::mem::take(&mut site.has_ended_session)
+                scene.world.reached(EXPIRES);
+                std::mem::take(&mut scene.has_ended_session)
             }
-            Err(ClientError::TooLarge { .. }) => length >= LONG && site.leader() != Some(0),
+            Err(ClientError::TooLarge { .. }) => {
+                length >= LONG && scene.leader() != Some(address(1))
+            }
             Err(_) => false,
         };
         drop(state);
@@ -256,7 +255,7 @@ impl Caller {
 
     fn check_cost(&mut self, begun: Time, taken: Duration, length: usize) {
         let state = self.system.state();
-        let (usage, calm_from) = (state.usage, state.site.calm_from);
+        let (usage, calm_from) = (state.usage, state.scene.calm_from);
         drop(state);
         let is_settled = self.settled.take().is_some_and(|since| calm_from <= since);
         let limit = |(first, pause): (u32, Duration)| first + taken.div_duration_f32(pause) as u32;
@@ -308,16 +307,16 @@ impl Caller {
 
     /// The concatenated logs of the given clusters.
     fn log(&self, owners: impl IntoIterator<Item = Owner>) -> Vec<u8> {
-        let site = &self.system.state().site;
-        owners.into_iter().flat_map(|it| site.log(it)).collect()
+        let scene = &self.system.state().scene;
+        owners.into_iter().flat_map(|it| scene.log(it)).collect()
     }
 
     fn now(&self) -> Time {
-        self.system.state().site.now()
+        self.system.state().scene.now()
     }
 
     fn check(&self, holds: bool, violation: &str) {
-        let (number, faults) = (self.number, &self.system.state().site.faults);
+        let (number, faults) = (self.number, &self.system.state().scene.faults);
         assert!(holds, "{violation} (call {number}, faults: {faults:?})");
     }
 }

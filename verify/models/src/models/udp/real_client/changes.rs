@@ -7,7 +7,7 @@ use biglock_udp::{Client, ClientError};
 use super::caller::{CALL_TIMEOUT, Caller};
 use super::faults::Fault::{Held, HeldAtTransfer};
 use super::listing;
-use super::site::Site;
+use super::scene::Scene;
 use crate::models::udp::CHECKED;
 use crate::models::udp::process::{address, config};
 use crate::world::World;
@@ -31,7 +31,7 @@ pub(super) fn late_changes(world: &World) {
     let nodes = [1, 2, 3].map(|id| config(id, true));
     let mut config = listing(&[1, 2, 3]);
     config.keys = nodes[0].keys.clone();
-    let mut caller = Caller::new(Site::new(world, &nodes), config);
+    let mut caller = Caller::new(Scene::new(world, &nodes), config);
     let (client, works) = (caller.client(), "an operation without faults succeeds");
     let delayed = world.choose(["move", "refused move", "transfer"]);
     if delayed != "refused move" {

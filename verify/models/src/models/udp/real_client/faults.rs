@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use biglock::SessionRequest;
+use biglock::{NodeId, Outside, SessionRequest};
+use biglock_site::{Datagram, State};
 use biglock_udp::codec::{self, AnyAsk, ClientRequest};
 
 use super::caller::CALL_TIMEOUT;
-use super::machine::{Owner, State};
-use super::site::{Event, LATENCY, Site};
+use super::machine::Owner;
+use super::scene::{LATENCY, Scene};
 use crate::models::udp::network::CLIENT;
-use crate::models::udp::process::{CLUSTER, Datagram, address};
+use crate::models::udp::process::{CLUSTER, address};
 
 /// The delays of `Fault::Late` and `Fault::Replayed`. A late datagram arrives after the client has
 /// retried, and a replayed duplicate arrives during the client's next request.
@@ -19,7 +20,7 @@ const REPLAY: Duration = Duration::from_micros(2500);
 /// The time within which the nodes elect a leader.
 const ELECTION: Duration = Duration::from_millis(220);
 
-/// The host numbers of the proxy (`Site::service`) before and after `Fault::NameChanges`.
+/// The host numbers of the proxy (`Scene::service`) before and after `Fault::NameChanges`.
 pub(super) const SERVICES: [u64; 2] = [50, 51];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,14 +63,14 @@ pub(super) enum Fault {
 impl Fault {
     /// Injects this fault as `datagram` is sent. Returns how long the fault may prevent a correct
     /// client from getting a reply.
-    pub(super) fn strike(self, site: &mut Site, datagram: Datagram) -> Duration {
+    pub(super) fn strike(self, scene: &mut Scene, datagram: Datagram) -> Duration {
         if let Fault::StaleReplies { is_reversed } = self {
-            let mut stale = site.for_earlier_client.clone();
+            let mut stale = scene.for_earlier_client.clone();
             if is_reversed {
                 stale.reverse();
             }
             for datagram in stale {
-                site.schedule(LATENCY, Event::Arrival(datagram));
+                scene.site.carry(LATENCY, datagram);
             }
         }
         let delays: &[Duration] = match self {
@@ -80,16 +81,16 @@ impl Fault {
             _ => &[LATENCY],
         };
         for delay in delays {
-            site.schedule(*delay, Event::Arrival(datagram.clone()));
+            scene.site.carry(*delay, datagram.clone());
         }
         if matches!(self, Fault::Held | Fault::HeldAtTransfer) {
-            site.held.push((site.ended_calls + 2, datagram));
+            scene.held.push((scene.ended_calls + 2, datagram));
         }
-        self.change(site)
+        self.change(scene)
     }
 
-    pub(super) fn change(self, site: &mut Site) -> Duration {
-        let (now, outage) = (site.now(), CALL_TIMEOUT + LATE);
+    pub(super) fn change(self, scene: &mut Scene) -> Duration {
+        let (now, outage) = (scene.now(), CALL_TIMEOUT + LATE);
         let begin = |end: &mut _| {
             *end = now + outage;
             outage
@@ -97,47 +98,48 @@ impl Fault {
         match self {
             Fault::Lost | Fault::Replayed | Fault::Held | Fault::StaleReplies { .. } => REPLAY,
             Fault::HeldAtTransfer => {
-                site.machines[0].transfer_to(2);
+                let first = scene.site.machines.get_mut(&address(1)).expect("node 1");
+                let _may_not_lead =
+                    (first.node()).begin_transfer(&mut Outside::caller(), NodeId(2));
                 ELECTION
             }
             Fault::Late => LATE,
-            Fault::SendsFail => begin(&mut site.outages.sends),
-            Fault::RequestsLost => begin(&mut site.outages.requests),
-            Fault::RepliesLost => begin(&mut site.outages.replies),
-            Fault::PortsClosed => begin(&mut site.outages.ports),
-            Fault::NodesIsolated => begin(&mut site.isolated_until) + ELECTION,
-            Fault::SessionEnds => end_session(site),
-            Fault::LeaderStops(state) => stop_leader(site, Duration::ZERO, state),
-            Fault::LeaderStopsSoon(state) => stop_leader(site, 2 * LATENCY, state),
+            Fault::SendsFail => begin(&mut scene.outages.sends),
+            Fault::RequestsLost => begin(&mut scene.outages.requests),
+            Fault::RepliesLost => begin(&mut scene.outages.replies),
+            Fault::PortsClosed => begin(&mut scene.outages.ports),
+            Fault::NodesIsolated => begin(&mut scene.isolated_until) + ELECTION,
+            Fault::SessionEnds => end_session(scene),
+            Fault::LeaderStops(state) => stop_leader(scene, Duration::ZERO, state),
+            Fault::LeaderStopsSoon(state) => stop_leader(scene, 2 * LATENCY, state),
             Fault::AddressReused(owner) => {
-                site.machines[0].state = State::Killed;
-                site.start_at(owner, address(1));
+                scene.start_at(owner, address(1));
                 ELECTION
             }
             Fault::AddressReusedInOutage(owner) => {
-                Fault::AddressReused(owner).change(site);
-                Fault::PortsClosed.change(site)
+                Fault::AddressReused(owner).change(scene);
+                Fault::PortsClosed.change(scene)
             }
             Fault::NameChanges(owner) => {
-                site.service = Some(address(SERVICES[1]));
+                scene.service = Some(address(SERVICES[1]));
                 if let Some(owner) = owner {
-                    site.start_at(owner, address(SERVICES[0]));
+                    scene.start_at(owner, address(SERVICES[0]));
                 }
                 // The client resolves the name again only once a reply is overdue.
-                LATE + site.lookup_time
+                LATE + scene.lookup_time
             }
         }
     }
 }
 
-fn stop_leader(site: &mut Site, after: Duration, state: State) -> Duration {
-    let leader = site.leader().expect("only one leader stops");
-    site.schedule(after, Event::Stop(leader, state));
+fn stop_leader(scene: &mut Scene, after: Duration, state: State) -> Duration {
+    let leader = scene.leader().expect("only one leader stops");
+    scene.site.set_state_after(after, leader, state);
     ELECTION
 }
 
-fn end_session(site: &mut Site) -> Duration {
-    if let Some(session) = site.session {
+fn end_session(scene: &mut Scene) -> Duration {
+    if let Some(session) = scene.session {
         let (client, xid, ask) = (1, 1, AnyAsk::Session(SessionRequest::Close { session }));
         let (request, buffer) = (ClientRequest { client, xid, ask }, &mut [0; 64]);
         let bytes = codec::encode_client_request(buffer, CLUSTER, &request);
@@ -146,8 +148,8 @@ fn end_session(site: &mut Site) -> Duration {
             address(1),
             bytes.expect("it fits").into(),
         );
-        site.schedule(LATENCY, Event::Arrival(Datagram { from, to, bytes }));
-        site.has_ended_session = true;
+        scene.site.carry(LATENCY, Datagram { from, to, bytes });
+        scene.has_ended_session = true;
     }
     LATENCY
 }

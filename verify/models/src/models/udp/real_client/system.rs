@@ -7,13 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use biglock::{SessionRequest, Time};
+use biglock_site::{Datagram, Scenario};
 use biglock_udp::NodeAddress;
 use biglock_udp::codec::{self, AnyAsk, Part, SAFE_DATAGRAM};
 use biglock_udp::internals::{ClientDatagrams, Datagrams, HostLookups, Received};
 
-use super::site::Site;
+use super::scene::Scene;
 use crate::models::udp::network::CLIENT;
-use crate::models::udp::process::{CLUSTER, Datagram, RECEIVE_BUFFER, address};
+use crate::models::udp::process::{CLUSTER, RECEIVE_BUFFER, address};
 
 /// A client call that makes this many system calls is considered stuck.
 const MAX_SYSTEM_CALLS: u32 = 1000;
@@ -33,7 +34,7 @@ pub(super) struct Usage {
 }
 
 pub(super) struct SystemState {
-    pub(super) site: Site,
+    pub(super) scene: Scene,
     pub(super) usage: Usage,
     /// The DNS lookup in progress, and the time at which it completes.
     lookup: Option<(NodeAddress, Time)>,
@@ -43,10 +44,10 @@ pub(super) struct SystemState {
 pub(super) struct FakeSystem(Arc<Mutex<SystemState>>);
 
 impl FakeSystem {
-    pub(super) fn new(site: Site) -> FakeSystem {
+    pub(super) fn new(scene: Scene) -> FakeSystem {
         let (usage, lookup) = Default::default();
         FakeSystem(Arc::new(Mutex::new(SystemState {
-            site,
+            scene,
             usage,
             lookup,
         })))
@@ -59,7 +60,7 @@ impl FakeSystem {
     fn call(&self) -> MutexGuard<'_, SystemState> {
         let mut state = self.state();
         state.usage.system_calls += 1;
-        let (calls, faults) = (state.usage.system_calls, &state.site.faults);
+        let (calls, faults) = (state.usage.system_calls, &state.scene.faults);
         assert!(
             calls < MAX_SYSTEM_CALLS,
             "the client spins, or its call does not end (faults: {faults:?})"
@@ -90,22 +91,22 @@ impl Datagrams for FakeSystem {
         }
         assert!(bytes.len() <= SAFE_DATAGRAM, "a datagram is too long");
         let mut state = self.call();
-        let now = state.site.now();
-        if state.site.killed_at.is_some_and(|end| end <= now) {
+        let now = state.scene.now();
+        if state.scene.killed_at.is_some_and(|end| end <= now) {
             return Ok(());
         }
-        if now < state.site.outages.sends {
-            state.site.world.reached(NOT_SENT);
+        if now < state.scene.outages.sends {
+            state.scene.world.reached(NOT_SENT);
             return Err(io::ErrorKind::NetworkUnreachable.into());
         }
         state.usage.datagrams += 1;
         if let Ok(Some(request)) = codec::decode_client_request(bytes, CLUSTER)
             && let AnyAsk::Session(SessionRequest::Call { session, .. }) = request.ask
         {
-            state.site.session = Some(session);
+            state.scene.session = Some(session);
         }
         let (from, bytes) = (address(CLIENT), bytes.into());
-        state.site.transmit(Datagram { from, to, bytes });
+        state.scene.transmit(Datagram { from, to, bytes });
         Ok(())
     }
 
@@ -114,13 +115,13 @@ impl Datagrams for FakeSystem {
     }
 
     fn receive_now(&self, buffer: &mut [u8]) -> Option<Received> {
-        let site = &mut self.call().site;
-        let Datagram { from, bytes, .. } = site.arrived.pop_front()?;
-        if site.killed_at.is_none()
-            && site.for_earlier_client.iter().any(|it| it.bytes == bytes)
+        let scene = &mut self.call().scene;
+        let Datagram { from, bytes, .. } = scene.arrived.pop_front()?;
+        if scene.killed_at.is_none()
+            && scene.for_earlier_client.iter().any(|it| it.bytes == bytes)
             && let Some(goal) = goal_of_stale(&bytes)
         {
-            site.world.reached(goal);
+            scene.world.reached(goal);
         }
         buffer[..bytes.len()].copy_from_slice(&bytes);
         Some((bytes.len(), from, None))
@@ -134,11 +135,11 @@ impl Datagrams for FakeSystem {
 impl ClientDatagrams for FakeSystem {
     fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
         let mut state = self.call();
-        let site = &mut state.site;
-        site.run(site.now() + wait, |site| {
-            !site.arrived.is_empty() || !site.closed_ports.is_empty()
+        let scene = &mut state.scene;
+        scene.run(scene.now() + wait, |scene| {
+            !scene.arrived.is_empty() || !scene.closed_ports.is_empty()
         });
-        if !site.closed_ports.is_empty() {
+        if !scene.closed_ports.is_empty() {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         drop(state);
@@ -147,7 +148,7 @@ impl ClientDatagrams for FakeSystem {
     }
 
     fn next_closed_port(&self) -> Option<SocketAddr> {
-        self.call().site.closed_ports.pop_front()
+        self.call().scene.closed_ports.pop_front()
     }
 }
 
@@ -156,14 +157,14 @@ impl HostLookups for FakeSystem {
         let mut state = self.call();
         assert!(state.lookup.is_none(), "two lookups of a name run at once");
         state.usage.lookups += 1;
-        state.lookup = Some((name.clone(), state.site.now() + state.site.lookup_time));
+        state.lookup = Some((name.clone(), state.scene.now() + state.scene.lookup_time));
     }
 
     fn next(&self, wait: Duration) -> Option<(NodeAddress, io::Result<Vec<SocketAddr>>)> {
-        let SystemState { site, lookup, .. } = &mut *self.call();
+        let SystemState { scene, lookup, .. } = &mut *self.call();
         let end = lookup.as_ref().map_or(Time::NEVER, |(_, end)| *end);
-        site.run(end.min(site.now() + wait), |_| false);
-        let (name, _) = lookup.take_if(|_| end <= site.now())?;
-        Some((name, Ok(Vec::from_iter(site.service))))
+        scene.run(end.min(scene.now() + wait), |_| false);
+        let (name, _) = lookup.take_if(|_| end <= scene.now())?;
+        Some((name, Ok(Vec::from_iter(scene.service))))
     }
 }

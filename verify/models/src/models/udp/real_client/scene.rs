@@ -1,17 +1,18 @@
-//! Simulates the nodes and the network that a client talks to, in virtual time.
+//! The clusters that a client talks to, and the network's part in the faults.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use biglock::{Clock, SessionReply, Time};
+use biglock::{SessionReply, Time};
+use biglock_site::{Datagram, Scenario, Site, State, locked};
 use biglock_udp::UdpConfig;
 use biglock_udp::codec::{self, Outcome, Part};
 
 use super::faults::Fault;
-use super::machine::{Machine, Owner, State};
+use super::machine::{self, Log, Owner};
 use crate::models::udp::network::CLIENT;
-use crate::models::udp::process::{CLUSTER, Datagram, address, config};
+use crate::models::udp::process::{CLUSTER, address, config};
 use crate::world::World;
 
 /// The one-way latency of every datagram.
@@ -19,11 +20,6 @@ pub(super) const LATENCY: Duration = Duration::from_millis(1);
 
 /// The host number that the nodes see as the source of client datagrams forwarded by the proxy.
 const PROXY: u64 = 99;
-
-pub(super) enum Event {
-    Arrival(Datagram),
-    Stop(usize, State),
-}
 
 /// The time at which each kind of client outage ends.
 #[derive(Default)]
@@ -36,13 +32,12 @@ pub(super) struct Outages {
     pub(super) ports: Time,
 }
 
-pub(super) struct Site {
+pub(super) struct Scene {
     pub(super) world: World,
-    pub(super) clock: Clock,
-    /// The nodes of all clusters. If two have the same address, the later one gets its datagrams.
-    pub(super) machines: Vec<Machine>,
-    /// The scheduled events, earliest first.
-    events: VecDeque<(Time, Event)>,
+    pub(super) site: Site,
+    /// The cluster of the node at each address, and the logs of all nodes that have ever run.
+    owners: BTreeMap<SocketAddr, Owner>,
+    logs: Vec<(Owner, Log)>,
     /// Datagrams that are held back, each with the value of `ended_calls` at which it is released.
     pub(super) held: Vec<(u8, Datagram)>,
     pub(super) ended_calls: u8,
@@ -79,15 +74,15 @@ pub(super) struct Site {
     pub(super) closed_ports: VecDeque<SocketAddr>,
 }
 
-impl Site {
+impl Scene {
     /// Starts a cluster of `nodes`, and runs it until node 1 leads. A single-node cluster is
     /// returned right after its election, before it has a cluster identity.
-    pub(super) fn new(world: &World, nodes: &[UdpConfig]) -> Site {
-        let mut site = Site {
+    pub(super) fn new(world: &World, nodes: &[UdpConfig]) -> Scene {
+        let mut scene = Scene {
             world: world.clone(),
-            clock: Clock::manual(),
-            machines: Vec::new(),
-            events: VecDeque::new(),
+            site: Site::new(0),
+            owners: BTreeMap::new(),
+            logs: Vec::new(),
             held: Vec::new(),
             ended_calls: 0,
             killed_at: None,
@@ -107,18 +102,22 @@ impl Site {
             arrived: VecDeque::new(),
             closed_ports: VecDeque::new(),
         };
-        site.start(Owner::Own, nodes);
+        scene.start(Owner::Own, nodes);
         let age = if nodes.len() == 1 { 101 } else { 160 };
-        site.run(Time::from_millis(age), |_| false);
-        assert_eq!(site.leader(), Some(0), "a new cluster elects a leader");
-        site
+        scene.pass(Duration::from_millis(age));
+        assert_eq!(
+            scene.leader(),
+            Some(address(1)),
+            "a new cluster elects a leader"
+        );
+        scene
     }
 
     fn start(&mut self, owner: Owner, nodes: &[UdpConfig]) {
         for mut node in nodes.iter().cloned() {
             node.peers = nodes.iter().map(|peer| (peer.id, peer.listen)).collect();
-            let machine = Machine::start(&self.world, &self.clock, owner, node);
-            self.machines.push(machine);
+            self.owners.insert(node.listen, owner);
+            (self.logs).push((owner, machine::start(&mut self.site, owner, node)));
         }
     }
 
@@ -130,28 +129,21 @@ impl Site {
     }
 
     pub(super) fn now(&self) -> Time {
-        self.clock.now()
+        self.site.now()
     }
 
-    /// The index in `machines` of the leader of the client's own cluster.
-    pub(super) fn leader(&self) -> Option<usize> {
-        let leads = |machine: &Machine| machine.owner == Owner::Own && machine.leads();
-        self.machines.iter().position(leads)
+    /// The address of the leader of the client's own cluster.
+    pub(super) fn leader(&self) -> Option<SocketAddr> {
+        let mut machines = self.site.machines.iter();
+        let leader = machines.find(|(at, it)| self.owners[*at] == Owner::Own && it.leads());
+        leader.map(|(at, _)| *at)
     }
 
-    /// The longest [log](Machine::log) of this cluster.
+    /// The longest log of this cluster.
     pub(super) fn log(&self, owner: Owner) -> Vec<u8> {
-        let members = self.machines.iter().filter(|it| it.owner == owner);
-        members
-            .map(Machine::log)
-            .max_by_key(Vec::len)
-            .unwrap_or_default()
-    }
-
-    pub(super) fn schedule(&mut self, after: Duration, event: Event) {
-        let time = self.now() + after;
-        let place = self.events.partition_point(|(other, _)| *other <= time);
-        self.events.insert(place, (time, event));
+        let members = self.logs.iter().filter(|(of, _)| *of == owner);
+        let logs = members.map(|(_, log)| locked(&log.0).clone());
+        logs.max_by_key(Vec::len).unwrap_or_default()
     }
 
     /// Records the end of a call, and releases the datagrams that were held until then.
@@ -161,69 +153,8 @@ impl Site {
         let (due, held): (Vec<_>, _) = self.held.drain(..).partition(is_due);
         self.held = held;
         for (_, datagram) in due {
-            self.schedule(LATENCY, Event::Arrival(datagram));
+            self.site.carry(LATENCY, datagram);
             self.calm_from = self.calm_from.max(self.now() + LATENCY);
-        }
-    }
-
-    /// Lets time pass up to `until`, or until `is_done` holds.
-    pub(super) fn run(&mut self, until: Time, is_done: impl Fn(&Site) -> bool) {
-        while !is_done(self) {
-            let now = self.now();
-            let running = self
-                .machines
-                .iter()
-                .zip(0..)
-                .filter(|(it, _)| it.state == State::Runs);
-            let (work, at) = running
-                .map(|(it, at)| (it.due, at))
-                .min()
-                .unwrap_or((Time::NEVER, 0));
-            let event = self.events.front().map_or(Time::NEVER, |(time, _)| *time);
-            if work <= now {
-                for datagram in self.machines[at].work(now) {
-                    self.send_from(self.machines[at].owner, datagram);
-                }
-            } else if event <= now {
-                match self.events.pop_front().expect("it has a time").1 {
-                    Event::Arrival(datagram) => self.deliver(datagram),
-                    Event::Stop(at, state) => self.machines[at].state = state,
-                }
-            } else if now < until {
-                // Keep the counterexample diagram short, by clearing it whenever time advances.
-                self.world.run.forget();
-                self.machines[0].set_clock(until.min(work).min(event));
-            } else {
-                return;
-            }
-        }
-    }
-
-    fn machine_at(&self, address: SocketAddr) -> Option<usize> {
-        self.machines.iter().rposition(|it| it.address() == address)
-    }
-
-    /// Routes a datagram from a node of cluster `owner`. Datagrams between clusters are dropped.
-    fn send_from(&mut self, owner: Owner, mut datagram: Datagram) {
-        if let Some(service) = self.service.filter(|_| datagram.to == address(PROXY)) {
-            (datagram.from, datagram.to) = (service, address(CLIENT));
-        }
-        if datagram.to == address(CLIENT) {
-            self.check_reply(owner, &datagram);
-            if let Ok(Some((_, _, Part::Piece(it)))) = codec::decode_part(&datagram.bytes, CLUSTER)
-            {
-                *self.fragment_bytes.entry(datagram.from).or_default() += it.bytes.len();
-            }
-            if self.killed_at.is_some() {
-                self.for_earlier_client.push(datagram.clone());
-            }
-            self.transmit(datagram);
-        } else if self.isolated_until <= self.now()
-            && self
-                .machine_at(datagram.to)
-                .is_some_and(|at| self.machines[at].owner == owner)
-        {
-            self.schedule(LATENCY, Event::Arrival(datagram));
         }
     }
 
@@ -267,7 +198,7 @@ impl Site {
             }
         }
         let Some((list, fault)) = self.world.choose(options) else {
-            return self.schedule(LATENCY, Event::Arrival(datagram));
+            return self.site.carry(LATENCY, datagram);
         };
         self.budget.remove(list);
         self.faults.push((self.now(), fault));
@@ -275,23 +206,49 @@ impl Site {
             .calm_from
             .max(self.now() + fault.strike(self, datagram));
     }
+}
 
-    fn deliver(&mut self, mut datagram: Datagram) {
+impl Scenario for Scene {
+    fn site(&mut self) -> &mut Site {
+        &mut self.site
+    }
+
+    /// Routes a node's datagram. Datagrams between clusters are dropped.
+    fn on_send(&mut self, mut datagram: Datagram) {
+        // Keep the counterexample diagram short.
+        self.world.run.forget();
+        let owner = self.owners[&datagram.from];
+        if let Some(service) = self.service.filter(|_| datagram.to == address(PROXY)) {
+            (datagram.from, datagram.to) = (service, address(CLIENT));
+        }
+        if datagram.to == address(CLIENT) {
+            self.check_reply(owner, &datagram);
+            if let Ok(Some((_, _, Part::Piece(it)))) = codec::decode_part(&datagram.bytes, CLUSTER)
+            {
+                *self.fragment_bytes.entry(datagram.from).or_default() += it.bytes.len();
+            }
+            if self.killed_at.is_some() {
+                self.for_earlier_client.push(datagram.clone());
+            }
+            self.transmit(datagram);
+        } else if self.isolated_until <= self.now() && self.owners.get(&datagram.to) == Some(&owner)
+        {
+            self.site.carry(LATENCY, datagram);
+        }
+    }
+
+    fn on_arrival(&mut self, mut datagram: Datagram) {
         let (now, to) = (self.now(), datagram.to);
         if to == address(CLIENT) {
-            return self
-                .arrived
-                .extend((self.outages.replies <= now).then_some(datagram));
+            return (self.arrived).extend((self.outages.replies <= now).then_some(datagram));
         }
-        let mut receiver = self.machine_at(to);
         if datagram.from == address(CLIENT) {
             if now < self.requests_wait_until {
-                let wait = self.requests_wait_until.since(now);
-                return self.schedule(wait, Event::Arrival(datagram));
+                return (self.site).carry(self.requests_wait_until.since(now), datagram);
             }
-            let machine = receiver.map(|at| &self.machines[at]);
-            let is_member = machine.is_some_and(|it| it.owner == Owner::Own);
-            let is_killed = machine.is_some_and(|it| it.state == State::Killed);
+            let is_member = self.owners.get(&to) == Some(&Owner::Own);
+            let is_killed =
+                (self.site.machines.get(&to)).is_some_and(|it| it.state() == State::Killed);
             let is_service = self.service == Some(to);
             if now < self.outages.requests || is_member && self.service.is_some() {
                 return;
@@ -300,11 +257,10 @@ impl Site {
                 return self.closed_ports.push_back(to);
             }
             if is_service {
-                (datagram.from, receiver) = (address(PROXY), self.leader());
+                let Some(leader) = self.leader() else { return };
+                (datagram.from, datagram.to) = (address(PROXY), leader);
             }
         }
-        if let Some(at) = receiver.filter(|at| self.machines[*at].state == State::Runs) {
-            self.machines[at].receive(datagram);
-        }
+        self.site.deliver(datagram);
     }
 }

@@ -7,11 +7,18 @@ use std::sync::{Arc, Mutex};
 
 use biglock::lock::Guarded;
 use biglock::{Clock, Inbox, Outside, Time};
-use biglock_udp::internals::{Batch, Datagrams, Received, Receiver, Sender, System, WaiterKind};
+use biglock_udp::internals::{
+    Batch, Datagrams, Finding, OpenProbe, Probe, ProcessChecks, Received, Receiver, Sender, System,
+    WaiterKind,
+};
 use biglock_udp::{UdpConfig, UdpTransport};
 use fastrand::Rng;
 
-use super::network::Parcel;
+/// The datagrams of one call, and the other host.
+pub type Parcel = (SocketAddr, Vec<Vec<u8>>);
+
+/// The addresses at which the failure detector finds a closed port.
+pub(crate) type ClosedPorts = Arc<Mutex<BTreeSet<SocketAddr>>>;
 
 /// What was passed to a socket, and the datagrams that have arrived there.
 #[derive(Default)]
@@ -20,6 +27,7 @@ pub struct Socket {
     receive_buffer: Option<usize>,
     sent: Mutex<Vec<Parcel>>,
     arrived: Mutex<VecDeque<(SocketAddr, Vec<u8>)>>,
+    /// The faults of its calls.
     pub faults: Mutex<Faults>,
 }
 
@@ -28,7 +36,9 @@ pub struct Socket {
 pub enum Fault {
     /// A send leaves the send buffer half full, until the next send.
     Congested,
+    /// The send of one datagram returns an error.
     SendFails,
+    /// The send of a batch returns an error.
     BatchFails,
     /// A signal or an ICMP error interrupts a receive.
     ReceiveFails,
@@ -43,10 +53,12 @@ pub struct Faults {
     rates: Vec<(Fault, f64)>,
     random: Rng,
     is_congested: bool,
+    /// The faults so far.
     pub happened: BTreeSet<Fault>,
 }
 
 impl Faults {
+    /// Makes each of these faults happen with its probability.
     pub fn new(rates: Vec<(Fault, f64)>, random: Rng) -> Faults {
         Faults {
             rates,
@@ -86,6 +98,7 @@ impl Faults {
         )
     }
 
+    /// The result of a call that receives.
     pub fn on_receive(&mut self) -> io::Result<()> {
         use ErrorKind::*;
         self.fail(
@@ -95,39 +108,69 @@ impl Faults {
     }
 }
 
-struct Seeded(Mutex<Rng>);
+/// The rest of a transport's operating system.
+struct Seeded(Mutex<Rng>, ClosedPorts);
 
+/// A transport, and the state of its threads.
 pub struct Host {
+    /// The transport.
     pub udp: UdpTransport,
+    /// Its socket.
     pub socket: Arc<Socket>,
     receiver: Receiver,
     sender: Sender,
+    checks: ProcessChecks,
 }
 
 impl Host {
-    /// The reader answers each question with as many bytes as its digits say.
+    /// A transport for the node behind `inbox`. Its reader answers each question with as many
+    /// bytes as its digits say.
     pub fn new(config: UdpConfig, inbox: Inbox, clock: Clock, seed: u64) -> Host {
+        let (udp, socket) = Host::bind(config, clock, ClosedPorts::default(), seed);
+        let length = |digits: &[u8]| str::from_utf8(digits).unwrap().parse().unwrap();
+        let udp = udp.with_reader(move |digits| vec![7; length(digits)].into());
+        Host::start(udp, socket, inbox)
+    }
+
+    pub(crate) fn bind(
+        config: UdpConfig,
+        clock: Clock,
+        closed: ClosedPorts,
+        seed: u64,
+    ) -> (UdpTransport, Arc<Socket>) {
         let socket = Arc::new(Socket {
             receive_buffer: config.receive_buffer,
             ..Socket::new(config.offload)
         });
-        let system = Arc::new(Seeded(Mutex::new(Rng::with_seed(seed))));
-        let udp = UdpTransport::over(config, socket.clone(), system, clock).unwrap();
-        let length = |digits: &[u8]| str::from_utf8(digits).unwrap().parse().unwrap();
-        let udp = udp.with_reader(move |digits| vec![7; length(digits)].into());
-        let (receiver, sender, _) = udp.threads(&mut Outside::caller(), inbox).unwrap();
+        let system = Arc::new(Seeded(Mutex::new(Rng::with_seed(seed)), closed));
+        let udp = UdpTransport::over(config, socket.clone(), system, clock);
+        (udp.unwrap(), socket)
+    }
+
+    pub(crate) fn start(udp: UdpTransport, socket: Arc<Socket>, inbox: Inbox) -> Host {
+        let (receiver, sender, checks) = udp.threads(&mut Outside::caller(), inbox).unwrap();
         Host {
             udp,
             socket,
             receiver,
             sender,
+            checks,
         }
     }
 
+    /// Lets the receiver handle `parcel`.
     pub fn receive(&mut self, parcel: Parcel) {
         self.socket.arrive(parcel);
-        while !self.socket.arrived.lock().unwrap().is_empty() {
+        self.run_receiver();
+    }
+
+    /// Takes at least one turn of the receiver, and continues until the socket is empty.
+    pub(crate) fn run_receiver(&mut self) {
+        loop {
             assert!(self.receiver.turn(&mut Outside::caller()));
+            if self.socket.arrived.lock().unwrap().is_empty() {
+                return;
+            }
         }
     }
 
@@ -137,27 +180,33 @@ impl Host {
         monitor.enter(outside, "read the state", |state| state.is_idle())
     }
 
-    /// Takes the turns of the sender that are due, and returns the time of the next one.
+    /// Takes the turns of the sender and the failure detector that are due, and returns the time of
+    /// the next one.
     pub fn run_sender(&self, now: Time) -> Time {
         let (monitor, outside) = (self.udp.monitor(), &mut Outside::caller());
         for _ in 0..10_000 {
-            let alarm = monitor.enter(outside, "read the timer", |state| {
+            let (sender, checks) = monitor.enter(outside, "read the timer", |state| {
                 assert!(
                     !state.is_sending(),
                     "no large message can be sent: `sending` is set, but no thread holds packets"
                 );
-                state.alarm(WaiterKind::Sender).unwrap_or(Time::NEVER)
+                let sender = state.alarm(WaiterKind::Sender).unwrap_or(Time::NEVER);
+                (sender, self.checks.due(state))
             });
-            if alarm > now {
-                return alarm;
+            if sender <= now {
+                assert!(self.sender.turn(outside, |_, _| ()));
+            } else if checks <= now {
+                assert!(self.checks.turn(outside));
+            } else {
+                return sender.min(checks);
             }
-            assert!(self.sender.turn(outside, |_, _| ()));
         }
         panic!("the sender never sleeps");
     }
 }
 
 impl Socket {
+    /// An empty socket, with or without GSO and GRO.
     pub fn new(has_offload: bool) -> Socket {
         Socket {
             has_offload,
@@ -165,11 +214,13 @@ impl Socket {
         }
     }
 
+    /// Adds datagrams to those that wait for the receiver.
     pub fn arrive(&self, (from, datagrams): Parcel) {
         let datagrams = datagrams.into_iter().map(|bytes| (from, bytes));
         self.arrived.lock().unwrap().extend(datagrams);
     }
 
+    /// Takes the datagrams that were sent.
     pub fn take_sent(&self) -> Vec<Parcel> {
         std::mem::take(&mut self.sent.lock().unwrap())
     }
@@ -240,5 +291,11 @@ impl Datagrams for Socket {
 impl System for Seeded {
     fn random(&self) -> io::Result<u64> {
         Ok(self.0.lock().unwrap().u64(..))
+    }
+
+    /// Only a closed port answers.
+    fn begin_probe(&self, probe: &Probe<'_>) -> OpenProbe {
+        let is_closed = self.1.lock().unwrap().contains(&probe.to);
+        Box::new(move || is_closed.then_some(Finding::Refused))
     }
 }

@@ -1,0 +1,196 @@
+//! A node and its UDP transport without threads. The site runs each thread's loop iterations.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use biglock::lock::{Observer, Step};
+use biglock::node::{NodeState, NodeThreads};
+use biglock::{
+    Bytes, Config, Inbox, Node, Outside, StartError, StateMachine, Stopped, Storage, Time,
+};
+use biglock_doubles::HookedTransport;
+use biglock_doubles::turns::{Due, Loops, THREADS};
+use biglock_udp::UdpConfig;
+
+use crate::host::{ClosedPorts, Host, Parcel};
+use crate::locked;
+
+/// A node that runs this many loop iterations without time passing is considered stuck.
+const MAX_TURNS: usize = 2000;
+
+/// A real receiver's wait for a datagram ends after this time.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+type Reader = Box<dyn Fn(&[u8]) -> Bytes + Send + Sync>;
+
+/// The parts of a node. The site supplies the clock and the random numbers.
+pub struct Setup {
+    /// The settings of the node.
+    pub node: Config,
+    /// The settings of its transport.
+    pub udp: UdpConfig,
+    /// Its storage.
+    pub storage: Box<dyn Storage>,
+    /// Its state machine.
+    pub machine: Box<dyn StateMachine>,
+    /// Serves the clients' reads.
+    pub reader: Reader,
+    /// Can alter the transport as the node sees it, for example to drop some kinds of message.
+    pub hooks: Box<dyn FnOnce(HookedTransport) -> HookedTransport>,
+}
+
+/// Whether a machine works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// Its threads run.
+    Runs,
+    /// The process has exited, so senders are told that its port is closed.
+    Killed,
+    /// It runs no thread, and its datagrams are lost without a report.
+    Silent,
+}
+
+/// A host with one node.
+pub struct Machine {
+    /// Its transport.
+    pub host: Host,
+    /// How long each of the node's [`THREADS`] takes to begin a turn, which stands in for the time
+    /// that the turn takes. Default: no time.
+    pub delays: [Duration; 6],
+    /// How long a datagram waits for the receiver, which meanwhile collects others.
+    pub receiver_delay: Duration,
+    pub(crate) state: State,
+    /// The next time at which a thread of the node or its transport has work.
+    pub(crate) due: Time,
+    node: Arc<NodeThreads>,
+    watch: Arc<Watch>,
+    loops: Loops,
+    /// When each thread that has work begins it.
+    starts: [Option<Time>; 6],
+    /// When the receiver takes its next turn.
+    next_read: Time,
+}
+
+/// What the node's latest critical section has left: when its threads have work, whether it leads,
+/// and why it has stopped.
+#[derive(Default)]
+struct Watch(Mutex<(Due, bool, Option<Stopped>)>);
+
+impl Observer<NodeState> for Watch {
+    fn observe(&self, _: &'static str, _: &'static str, step: Step, state: Option<&NodeState>) {
+        if let (Step::Left(_), Some(state)) = (step, state) {
+            let leads = state.raft.role().leading().is_some();
+            *locked(&self.0) = (Due::of(state), leads, state.stopped().cloned());
+        }
+    }
+}
+
+impl Machine {
+    pub(crate) fn start(
+        mut setup: Setup,
+        closed: ClosedPorts,
+        seed: u64,
+    ) -> Result<Machine, StartError> {
+        let (clock, watch) = (setup.node.clock.clone(), Arc::<Watch>::default());
+        // A client with the same seed must not draw the same ID for its process.
+        let mut random = fastrand::Rng::with_seed(!seed);
+        let (udp, socket) = Host::bind(setup.udp, clock.clone(), closed, random.u64(..));
+        let udp = udp.with_reader(setup.reader);
+        let transport = (setup.hooks)(HookedTransport::new(udp.clone()));
+        setup.node.seed = Some(seed);
+        let (storage, machine, observer) = (setup.storage, setup.machine, watch.clone());
+        let node = Node::assemble(setup.node, storage, transport, machine, Some(observer))?;
+        // A node takes this number from the operating system, even if it has a seed.
+        (node.monitor()).enter(&mut Outside::caller(), "seed the read IDs", |state| {
+            state.raft.number_reads_from(random.u64(..));
+        });
+        Ok(Machine {
+            host: Host::start(udp, socket, Inbox::new(node.clone())),
+            delays: Default::default(),
+            receiver_delay: Duration::ZERO,
+            state: State::Runs,
+            due: clock.now(),
+            node,
+            watch,
+            loops: Loops::default(),
+            starts: Default::default(),
+            next_read: clock.now() + READ_TIMEOUT,
+        })
+    }
+
+    /// Whether the machine works.
+    pub fn state(&self) -> State {
+        self.state
+    }
+
+    /// The node. Use only methods that do not wait.
+    pub fn node(&mut self) -> &NodeThreads {
+        self.due = Time::ZERO;
+        &self.node
+    }
+
+    /// Whether the node runs, and considers itself the leader.
+    pub fn leads(&self) -> bool {
+        self.state == State::Runs && locked(&self.watch.0).1
+    }
+
+    /// Why the node has stopped itself, if it has.
+    pub fn stopped(&self) -> Option<Stopped> {
+        locked(&self.watch.0).2.clone()
+    }
+
+    pub(crate) fn arrive(&mut self, now: Time, parcel: Parcel) {
+        self.host.socket.arrive(parcel);
+        self.next_read = self.next_read.min(now + self.receiver_delay);
+        self.due = self.due.min(self.next_read);
+    }
+
+    /// Runs all work of the node and its transport that is due at `now`.
+    pub(crate) fn work(&mut self, now: Time) {
+        if self.next_read <= now {
+            self.host.run_receiver();
+            self.next_read = now + READ_TIMEOUT;
+        }
+        for _ in 0..MAX_TURNS {
+            let (start, thread) = self.next_turn(now);
+            if start <= now {
+                self.starts[thread] = None;
+                self.loops.turn(THREADS[thread], &self.node);
+                if THREADS[thread] == "apply" {
+                    // A real thread does this before it sleeps. Otherwise it would seem to hang.
+                    let (monitor, outside) = (self.node.monitor(), &mut Outside::caller());
+                    monitor.enter(outside, "end a turn", |state| state.end_apply_turn());
+                }
+                continue;
+            }
+            // The failure detector can give the node more work.
+            let transport = self.host.run_sender(now);
+            self.due = transport.min(self.next_turn(now).0).min(self.next_read);
+            if now < self.due {
+                return;
+            }
+        }
+        panic!("a node still has work after {MAX_TURNS} turns in which no time has passed");
+    }
+
+    /// When the next thread begins a turn, and its position in [`THREADS`].
+    fn next_turn(&mut self, now: Time) -> (Time, usize) {
+        let times = self.loops.times_with_checks(locked(&self.watch.0).0);
+        let mut first = (Time::NEVER, 0);
+        for (thread, due) in times.into_iter().enumerate() {
+            let (due, start) = (due.unwrap_or(Time::NEVER), &mut self.starts[thread]);
+            *start = (due <= now).then(|| start.unwrap_or(now + self.delays[thread]));
+            first = first.min((start.unwrap_or(due), thread));
+        }
+        first
+    }
+}
+
+impl Drop for Machine {
+    /// The callbacks of waiting requests refer to the node, which would otherwise leak.
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.node.stop(&mut Outside::caller(), Stopped::Shutdown);
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! The machines, the datagrams in flight, and the loop that runs everything in virtual time.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use biglock::{Clock, StartError, Time};
+use biglock_doubles::network::VirtualNetwork;
+
+use crate::host::{ClosedPorts, Parcel};
+use crate::machine::{Machine, Setup, State};
+use crate::tasks::Tasks;
+use crate::{System, locked};
+
+/// A UDP datagram.
+#[derive(Clone)]
+pub struct Datagram {
+    /// Its source.
+    pub from: SocketAddr,
+    /// Its destination.
+    pub to: SocketAddr,
+    /// Its payload.
+    pub bytes: Vec<u8>,
+}
+
+enum Event {
+    Arrival(Datagram),
+    Change(SocketAddr, State),
+}
+
+/// Nodes and clients in virtual time. A [`Scenario`] decides what becomes of their datagrams.
+pub struct Site {
+    /// The nodes of all clusters, by their addresses.
+    pub machines: BTreeMap<SocketAddr, Machine>,
+    /// The clients' side.
+    pub system: System,
+    events: VirtualNetwork<Event>,
+    tasks: Tasks,
+    closed_ports: ClosedPorts,
+}
+
+impl Site {
+    /// An empty site. `seed` determines the random numbers of its clients.
+    pub fn new(seed: u64) -> Site {
+        let events = VirtualNetwork::default();
+        Site {
+            machines: BTreeMap::new(),
+            system: System::new(events.clock(), seed),
+            events,
+            tasks: Tasks::default(),
+            closed_ports: ClosedPorts::default(),
+        }
+    }
+
+    /// The clock of all machines and clients.
+    pub fn clock(&self) -> Clock {
+        self.events.clock()
+    }
+
+    /// The virtual time.
+    pub fn now(&self) -> Time {
+        self.events.now()
+    }
+
+    /// Starts a node, in place of any machine with the same address. `seed` must differ for each
+    /// start.
+    ///
+    /// # Errors
+    /// If the node refuses to start.
+    pub fn start(&mut self, mut setup: Setup, seed: u64) -> Result<&mut Machine, StartError> {
+        let address = setup.udp.listen;
+        setup.node.clock = self.clock();
+        let machine = Machine::start(setup, self.closed_ports.clone(), seed)?;
+        locked(&self.closed_ports).remove(&address);
+        Ok(self
+            .machines
+            .entry(address)
+            .insert_entry(machine)
+            .into_mut())
+    }
+
+    /// Stops the machine at this address, or lets a silent one continue.
+    pub fn set_state(&mut self, address: SocketAddr, state: State) {
+        self.machines.get_mut(&address).expect("a machine").state = state;
+        locked(&self.closed_ports).extend((state == State::Killed).then_some(address));
+    }
+
+    /// Calls [`set_state`](Site::set_state) after this time.
+    pub fn set_state_after(&mut self, time: Duration, address: SocketAddr, state: State) {
+        (self.events).schedule(self.now() + time, Event::Change(address, state));
+    }
+
+    /// Makes `datagram` arrive after this time.
+    pub fn carry(&mut self, time: Duration, datagram: Datagram) {
+        (self.events).schedule(self.now() + time, Event::Arrival(datagram));
+    }
+
+    /// Passes a datagram to its receiver. If its port is closed, a client that sent it is told so.
+    pub fn deliver(&mut self, Datagram { from, to, bytes }: Datagram) {
+        let (now, parcel) = (self.now(), (from, vec![bytes]));
+        match self.machines.get_mut(&to) {
+            Some(machine) if machine.state == State::Runs => machine.arrive(now, parcel),
+            Some(machine) if machine.state == State::Killed => {
+                self.system.report_closed_port(from, to);
+            }
+            Some(_) => {}
+            None => self.system.deliver(to, parcel),
+        }
+    }
+
+    /// Runs one machine or the tasks, and returns what they have sent.
+    ///
+    /// # Errors
+    /// If nothing is due now, returns when something is.
+    fn work(&mut self) -> Result<Vec<(SocketAddr, Parcel)>, Time> {
+        let (now, mut due) = (self.now(), Time::NEVER);
+        for (&from, machine) in &mut self.machines {
+            if machine.state == State::Runs && machine.due <= now {
+                machine.work(now);
+                let sent = machine.host.socket.take_sent();
+                return Ok(Vec::from_iter(sent.into_iter().map(|it| (from, it))));
+            } else if machine.state == State::Runs {
+                due = due.min(machine.due);
+            }
+        }
+        for task in self.system.take_new_tasks() {
+            self.tasks.add(task);
+        }
+        due = due.min(self.tasks.due());
+        if now < due {
+            return Err(due);
+        }
+        self.tasks.run(now);
+        Ok(self.system.take_sent())
+    }
+}
+
+/// A test on a [`Site`]. It plays the network, and so chooses all faults of datagrams.
+pub trait Scenario: Sized {
+    /// Its site.
+    fn site(&mut self) -> &mut Site;
+
+    /// Decides what becomes of a datagram that was sent. It is lost unless this method makes the
+    /// site [`carry`](Site::carry) it.
+    fn on_send(&mut self, datagram: Datagram);
+
+    /// Handles a datagram that the site has carried.
+    fn on_arrival(&mut self, datagram: Datagram) {
+        self.site().deliver(datagram);
+    }
+
+    /// Lets time pass up to `until`, or until `is_done` holds. Returns whether it holds.
+    fn run(&mut self, until: Time, mut is_done: impl FnMut(&mut Self) -> bool) -> bool {
+        while !is_done(self) {
+            match self.site().work() {
+                Ok(sent) => {
+                    for (from, (to, batch)) in sent {
+                        (batch.into_iter())
+                            .for_each(|bytes| self.on_send(Datagram { from, to, bytes }));
+                    }
+                }
+                Err(due) => match self.site().events.advance(due.min(until)) {
+                    Some(Event::Arrival(datagram)) => self.on_arrival(datagram),
+                    Some(Event::Change(address, state)) => self.site().set_state(address, state),
+                    None if until < due => return false,
+                    None => {}
+                },
+            }
+        }
+        true
+    }
+
+    /// Lets this much time pass.
+    fn pass(&mut self, time: Duration) {
+        let until = self.site().now() + time;
+        self.run(until, |_| false);
+    }
+
+    /// Runs `body` as a task, and returns its result. Returns `None` if it takes more than `limit`.
+    fn finish<T: Send + 'static>(
+        &mut self,
+        limit: Duration,
+        body: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let ((sender, results), mut result) = (mpsc::channel(), None);
+        self.site().system.spawn(move || drop(sender.send(body())));
+        let until = self.site().now() + limit;
+        self.run(until, |_| {
+            result = results.try_recv().ok();
+            result.is_some()
+        });
+        result
+    }
+}
