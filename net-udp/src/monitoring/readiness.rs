@@ -85,25 +85,17 @@ fn check_status(answers: &Answers) -> Result<(), NotReady> {
 }
 
 /// Explains why a node that knows a leader has not served a read.
-fn why_behind(
-    Answers {
-        report, details, ..
-    }: &Answers,
-) -> String {
-    let status = &report.status;
-    let (applied, snapshot) = (status.applied_index, status.last_snapshot.index);
-    match (
-        &details.status.receiving_snapshot,
-        status.commit_index.max(snapshot),
-    ) {
-        (Some(progress), _) => format!("is receiving {}", text::snapshot(progress)),
-        (None, known) if applied < known => {
-            format!("is still loading its state: it has applied {applied} of {known} entries")
-        }
-        _ => {
-            "could not confirm that it is up to date: it is still receiving the log, or it or its \
-              leader is cut off from the majority"
-                .into()
-        }
+fn why_behind(answers: &Answers) -> String {
+    if let Some(progress) = &answers.details.status.receiving_snapshot {
+        return format!("is receiving {}", text::snapshot(progress));
     }
+    let status = &answers.report.status;
+    let known = status.commit_index.max(status.last_snapshot.index);
+    let applied = status.applied_index;
+    if applied < known {
+        return format!("is still loading its state: it has applied {applied} of {known} entries");
+    }
+    "could not confirm that it is up to date: it is still receiving the log, or it or its leader \
+     is cut off from the majority"
+        .into()
 }

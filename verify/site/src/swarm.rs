@@ -249,9 +249,7 @@ impl Drop for Run {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let (now, plan) = (self.site.now(), &self.caller.plan);
-            eprintln!(
-                "At {now:?}, with {plan:?}. `RUST_LOG=biglock_site=debug` lists the events."
-            );
+            eprintln!("At {now:?}, with {plan:?}. `RUST_LOG=biglock_site=debug` lists the events.");
         }
     }
 }

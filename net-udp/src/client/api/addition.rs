@@ -157,9 +157,12 @@ impl<'a> Addition<'a> {
                 && (status.learners.contains(&id) || status.members.contains(&id))
             {
                 match client.change_members(Change::Promote(id)) {
-                    Err(ClientError::Refused(
-                        why @ (Refused::CatchingUp { .. } | Refused::Silent),
-                    )) => refusal = Some(why),
+                    // An attempt that is in doubt can only do what the next one will.
+                    Err(ClientError::Refused(why) | ClientError::RefusedInDoubt(why))
+                        if matches!(why, Refused::CatchingUp { .. } | Refused::Silent) =>
+                    {
+                        refusal = Some(why);
+                    }
                     promoted => return promoted.map_err(AddMemberError::NotPromoted),
                 }
             }
