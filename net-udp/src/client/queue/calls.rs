@@ -1,6 +1,6 @@
 //! A user's call, and a queue of such calls with their deadlines.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use biglock::lock::{OneshotReceiver, Promise, catch_panic, promise};
@@ -194,8 +194,15 @@ impl UserCall {
 /// take turns instead.
 pub(crate) type Place = (Option<Time>, u64);
 
+/// Removing a dropped future's call from the list `in_order` moves at most half this many others.
+const MAX_IN_ORDER: usize = 1024;
+
 #[derive(Default)]
 pub(super) struct Calls {
+    /// Most calls arrive in the order of their places, which are also their deadlines. A plain list
+    /// of those makes a busy client a tenth faster.
+    in_order: VecDeque<UserCall>,
+    /// All other calls.
     by_place: BTreeMap<Place, UserCall>,
     deadlines: BTreeSet<(Time, Place)>,
     /// The total [size](UserCall::size) of the calls.
@@ -204,11 +211,11 @@ pub(super) struct Calls {
 
 impl Calls {
     pub(super) fn len(&self) -> usize {
-        self.by_place.len()
+        self.in_order.len() + self.by_place.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.by_place.is_empty()
+        self.len() == 0
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -216,11 +223,20 @@ impl Calls {
     }
 
     pub(super) fn first(&self) -> Option<&UserCall> {
-        self.by_place.first_key_value().map(|(_, call)| call)
+        let sorted = self.by_place.first_key_value().map(|(_, call)| call);
+        (self.in_order.front().into_iter().chain(sorted)).min_by_key(|call| call.place())
     }
 
     pub(super) fn next_deadline(&self) -> Time {
-        self.deadlines.first().map_or(Time::NEVER, |(at, _)| *at)
+        self.first_to_expire().map_or(Time::NEVER, |(at, _)| at)
+    }
+
+    fn first_to_expire(&self) -> Option<(Time, Place)> {
+        let listed = self.in_order.front().map(|it| (it.deadline, it.place()));
+        listed
+            .into_iter()
+            .chain(self.deadlines.first().copied())
+            .min()
     }
 
     /// The time from which the queue counts the timeout of a new call, to find its place.
@@ -241,26 +257,42 @@ impl Calls {
 
     pub(super) fn insert(&mut self, call: UserCall) {
         self.bytes += call.size();
-        self.deadlines.insert((call.deadline, call.place()));
-        self.by_place.insert(call.place(), call);
+        let place = call.place();
+        if place.0 == Some(call.deadline)
+            && !call.is_detached
+            && self.in_order.len() < MAX_IN_ORDER
+            && self.in_order.back().is_none_or(|last| last.place() < place)
+        {
+            return self.in_order.push_back(call);
+        }
+        self.deadlines.insert((call.deadline, place));
+        self.by_place.insert(place, call);
     }
 
     pub(super) fn pop_first(&mut self) -> Option<UserCall> {
-        let (_, call) = self.by_place.pop_first()?;
-        Some(self.release(call))
+        self.take(self.first()?.place())
     }
 
     pub(super) fn pop_expired(&mut self, now: Time) -> Option<UserCall> {
-        let &(_, place) = self.deadlines.first().filter(|(at, _)| *at <= now)?;
-        let call = self.by_place.remove(&place)?;
-        Some(self.release(call))
+        let (_, place) = self.first_to_expire().filter(|(at, _)| *at <= now)?;
+        self.take(place)
     }
 
     /// Removes the call that was first queued at this place. It may have got a number since.
-    pub(super) fn remove(&mut self, (due, id): Place) -> Option<UserCall> {
-        let mut places = [(due, id), (None, id)].into_iter();
-        let call = places.find_map(|place| self.by_place.remove(&place))?;
-        Some(self.release(call))
+    pub(super) fn remove(&mut self, place @ (_, id): Place) -> Option<UserCall> {
+        self.take(place).or_else(|| self.take((None, id)))
+    }
+
+    fn take(&mut self, place: Place) -> Option<UserCall> {
+        let position = match self.in_order.front() {
+            Some(first) if first.place() == place => Ok(0),
+            _ => self.in_order.binary_search_by_key(&place, UserCall::place),
+        };
+        let call = match position {
+            Ok(position) => self.in_order.remove(position),
+            Err(_) => self.by_place.remove(&place),
+        };
+        Some(self.release(call?))
     }
 
     /// Makes `now` the deadline of the detached calls whose timeout is at most `longest`. Returns
