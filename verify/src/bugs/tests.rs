@@ -40,9 +40,10 @@ fn exists(check: &Check) -> bool {
                 let source = source.replace("\r\n", "\n");
                 source.contains(&format!("#[test]\nfn {function}() {{"))
             };
-            let Some((module, function)) = name.split_once("::") else {
+            let Some((module, function)) = name.rsplit_once("::") else {
                 return has(&main, name);
             };
+            let module = module.replace("::", "/");
             let source = fs::read_to_string(tests.join(format!("{target}/{module}.rs")));
             source.is_ok_and(|source| has(&source, function))
         }
