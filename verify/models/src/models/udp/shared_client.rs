@@ -228,6 +228,13 @@ pub(crate) const MODELS: &[Model] = &[
         body: panic,
         ..SHARED
     },
+    Model {
+        name: "shared-client-panic-close",
+        property: "close reports the panic of a call, even if it is already waiting for that call",
+        goals: &[CHECKED, REFUSED, CLOSE_IS_WOKEN],
+        body: panic_during_close,
+        ..SHARED
+    },
 ];
 
 const DISPATCHER_SLEEPS: &str = "a batch or a deadline";
@@ -238,6 +245,7 @@ const CANCELLED: &str = "a dropped future's call is cancelled";
 const ALREADY_SENT: &str = "a future is dropped after its call was sent";
 const DROPPED_IN_FLIGHT: &str = "a future is dropped while the network holds its command";
 const OTHER_CALL_RUNS: &str = "a call that races with close runs";
+const CLOSE_IS_WOKEN: &str = "a panic ends the wait of close";
 const DOES_WITHOUT: &str = "all calls run although a thread cannot be started";
 
 /// By this time, a request from time zero no longer holds back later calls.
@@ -606,6 +614,26 @@ fn panic(world: &World) {
         client.read_async(vec![2]).detach();
     });
     program.finally(client, Scope::Calls, |_| ());
+}
+
+/// The call panics, unless `close` comes first and refuses it.
+fn panic_during_close(world: &World) {
+    let (program, client) = Program::new(world, Past::BlockingCall, 2);
+    program.system.network().fault = Some((1, Fault::Panic));
+    program.expect_closing();
+    program.caller(&client, "caller", |program, client| {
+        let _ = catch_unwind(AssertUnwindSafe(|| program.call(&client, 1)));
+    });
+    program.caller(&client, "closer", |program, client| {
+        let is_reported = matches!(client.close(), Err(ClientError::Panicked));
+        let has_panicked = program.has_entered("give up");
+        assert_eq!(is_reported, has_panicked, "close is wrong about a panic");
+    });
+    program.finally(client, Scope::Calls, |program| {
+        if program.has_entered("report a panic") {
+            program.world.reached(CLOSE_IS_WOKEN);
+        }
+    });
 }
 
 /// Loom cannot switch threads between taking a batch and checking its deadline, because no lock is
