@@ -56,15 +56,19 @@ impl Lease {
             .extend(client, &Request::Acquire { owner, lock, ttl })
             .await?;
         let (mut watch, hasty) = (client.watch(owner), client.with_timeout(ttl));
+        let mut has_renewed = false;
         loop {
             let until_renewal = (place.sent + ttl / 3).since(place.clock.now());
+            // After a slow `Acquire`, the lease could end before the caller's first renewal.
+            let is_fresh = has_renewed || !until_renewal.is_zero();
             status = match status {
                 Status::Gone => return Err(EXPIRED.into()),
                 // A grant adds no time to the lease, and the news of it may be old.
-                Status::Held(token) if !place.remaining().is_zero() => {
+                Status::Held(token) if is_fresh && !place.remaining().is_zero() => {
                     return Ok(Lease { place, token });
                 }
                 _ if until_renewal.is_zero() => {
+                    has_renewed = status != Status::Waiting;
                     place.extend(&hasty, &Request::Renew(owner)).await?
                 }
                 _ => watch.next_async(until_renewal).await?.unwrap_or(status),
