@@ -166,7 +166,7 @@ impl Storage for HookedStorage {
 }
 
 /// A `DiskStorage` on a fake disk. It has no thread, and does its background work in `write`.
-pub struct EagerStorage(DiskStorage);
+pub struct EagerStorage(pub DiskStorage);
 
 impl EagerStorage {
     /// Opens or creates the storage of node `id`.

@@ -6,11 +6,8 @@ use std::time::Duration;
 use biglock::disk_parts::{DiskState, Sizes};
 use biglock::kv::KvStore;
 use biglock::lock::Monitor;
-use biglock::raft::Identity;
-use biglock::{
-    Batch, Clock, Config, DiskStorage, LocalNetwork, LogReader, Node, NodeId, Outside,
-    SnapshotStore, Storage, StorageError, Stored,
-};
+use biglock::{Clock, Config, DiskStorage, LocalNetwork, Node, NodeId, Outside};
+use biglock_doubles::EagerStorage;
 use biglock_doubles::data_folder::WRITES;
 use biglock_doubles::disk::{FakeDisk, Folder};
 use biglock_doubles::watchdog::start_node;
@@ -43,7 +40,7 @@ impl Member {
         let (storage, state) = (opened.monitor(), KvStore::new());
         let transport = network.transport(id);
         Member {
-            node: start_node(config, WithJobs(opened), transport, state.clone()).unwrap(),
+            node: start_node(config, EagerStorage(opened), transport, state.clone()).unwrap(),
             state,
             disk,
             storage,
@@ -90,30 +87,5 @@ impl Member {
 
     pub fn after_power_failure(&self) -> FakeDisk {
         FakeDisk::new(self.disk.state().crashed(|_, _| false))
-    }
-}
-
-/// Runs the background jobs after each write, so that the files do not depend on thread timing.
-struct WithJobs(DiskStorage);
-
-impl Storage for WithJobs {
-    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-        self.0.load(outside)
-    }
-
-    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.0.write(outside, batch).map(|()| self.0.run_jobs())
-    }
-
-    fn identity(&mut self, outside: &Outside) -> Result<Option<Identity>, StorageError> {
-        self.0.identity(outside)
-    }
-
-    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
-        self.0.snapshot_store()
-    }
-
-    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
-        self.0.log_reader()
     }
 }

@@ -11,9 +11,9 @@ mod futures;
 mod node;
 mod program;
 mod system;
+mod threads;
 pub(crate) mod watches;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
@@ -27,6 +27,7 @@ use self::program::{
     STRANGER, Scope, Started, TWO_LANES,
 };
 use self::system::{DEADLINE, Fault};
+use self::threads::{no_thread, panic, panic_during_close, retire};
 use super::process::CLUSTER;
 use super::{CHECKED, HOST, UDP};
 use crate::harness::{Model, Preemptions};
@@ -573,67 +574,6 @@ fn admin_future(world: &World) {
         close_client(program, &client, false);
     });
     program.finally(client, Scope::Exit, assert_session_closed);
-}
-
-fn no_thread(world: &World) {
-    let (program, client) = Program::new(world, Past::BlockingCall, world.choose([0, 1]));
-    program.caller(&client, "task", two_futures);
-    program.finally(client, Scope::Calls, |program| {
-        if program.has_entered(NO_THREAD) && program.has_run(1) && program.has_run(2) {
-            program.world.reached(DOES_WITHOUT);
-        }
-    });
-}
-
-fn retire(world: &World) {
-    let (program, client) = Program::new(world, Past::AsyncCall, 2);
-    program.caller(&client, "time", |program, _client| {
-        program.pass(Time::from_millis(5000))
-    });
-    program.caller(&client, "task", |program, client| {
-        program.finish(program.start(&client, 1))
-    });
-    program.finally(client, Scope::Exit, assert_session_closed);
-}
-
-fn panic(world: &World) {
-    let (program, client) = Program::new(world, Past::AsyncCall, 2);
-    program.system.network().fault = Some((1, Fault::Panic));
-    program.expect_closing();
-    program.caller(&client, "caller", |program, client| {
-        let result = catch_unwind(AssertUnwindSafe(|| program.call(&client, 1)));
-        assert!(result.is_err(), "the panic does not reach the caller");
-        assert_refuses(program, &client);
-        let closed = client.close();
-        assert!(
-            matches!(closed, Err(ClientError::Panicked)),
-            "close hides a panic"
-        );
-    });
-    program.caller(&client, "task", |_, client| {
-        client.read_async(vec![2]).detach();
-    });
-    program.finally(client, Scope::Calls, |_| ());
-}
-
-/// The call panics, unless `close` comes first and refuses it.
-fn panic_during_close(world: &World) {
-    let (program, client) = Program::new(world, Past::BlockingCall, 2);
-    program.system.network().fault = Some((1, Fault::Panic));
-    program.expect_closing();
-    program.caller(&client, "caller", |program, client| {
-        let _ = catch_unwind(AssertUnwindSafe(|| program.call(&client, 1)));
-    });
-    program.caller(&client, "closer", |program, client| {
-        let is_reported = matches!(client.close(), Err(ClientError::Panicked));
-        let has_panicked = program.has_entered("give up");
-        assert_eq!(is_reported, has_panicked, "close is wrong about a panic");
-    });
-    program.finally(client, Scope::Calls, |program| {
-        if program.has_entered("report a panic") {
-            program.world.reached(CLOSE_IS_WOKEN);
-        }
-    });
 }
 
 /// Loom cannot switch threads between taking a batch and checking its deadline, because no lock is
