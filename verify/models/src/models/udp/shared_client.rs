@@ -23,8 +23,8 @@ use biglock_udp::{Client, ClientConfig, ClientError};
 use self::futures::{detach, dropped_future, dropped_late};
 use self::node::Node;
 use self::program::{
-    BATCH, EXPIRED, IN_DOUBT, NO_THREAD, NOT_SENT, Past, Program, REFUSED, RESENT, STARVED,
-    STRANGER, Scope, Started, TWO_LANES,
+    BATCH, EXPIRED, IN_DOUBT, NOT_SENT, Past, Program, REFUSED, RESENT, STARVED, STRANGER, Scope,
+    Started, TWO_LANES,
 };
 use self::system::{DEADLINE, Fault};
 use self::threads::{no_thread, panic, panic_during_close, retire};
