@@ -8,17 +8,15 @@ use std::sync::{Arc, Mutex};
 use biglock::lock::Guarded;
 use biglock::{Clock, Inbox, Outside, Time};
 use biglock_udp::internals::{
-    Batch, Datagrams, Finding, OpenProbe, Probe, ProcessChecks, Received, Receiver, Sender, System,
-    WaiterKind,
+    Batch, Datagrams, ProcessChecks, Received, Receiver, Sender, WaiterKind,
 };
 use biglock_udp::{UdpConfig, UdpTransport};
 use fastrand::Rng;
 
+use crate::probes::{ClosedPorts, Seeded};
+
 /// The datagrams of one call, and the other host.
 pub type Parcel = (SocketAddr, Vec<Vec<u8>>);
-
-/// The addresses at which the failure detector finds a closed port.
-pub(crate) type ClosedPorts = Arc<Mutex<BTreeSet<SocketAddr>>>;
 
 /// What was passed to a socket, and the datagrams that have arrived there.
 #[derive(Default)]
@@ -107,9 +105,6 @@ impl Faults {
         )
     }
 }
-
-/// The rest of a transport's operating system.
-struct Seeded(Mutex<Rng>, ClosedPorts);
 
 /// A transport, and the state of its threads.
 pub struct Host {
@@ -285,17 +280,5 @@ impl Datagrams for Socket {
 
     fn receive_buffer(&self) -> usize {
         self.receive_buffer.unwrap_or(4 << 20)
-    }
-}
-
-impl System for Seeded {
-    fn random(&self) -> io::Result<u64> {
-        Ok(self.0.lock().unwrap().u64(..))
-    }
-
-    /// Only a closed port answers.
-    fn begin_probe(&self, probe: &Probe<'_>) -> OpenProbe {
-        let is_closed = self.1.lock().unwrap().contains(&probe.to);
-        Box::new(move || is_closed.then_some(Finding::Refused))
     }
 }

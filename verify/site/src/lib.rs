@@ -3,6 +3,7 @@
 
 pub mod host;
 mod machine;
+mod probes;
 mod site;
 pub mod swarm;
 mod system;

@@ -12,8 +12,9 @@ use biglock_doubles::HookedTransport;
 use biglock_doubles::turns::{Due, Loops, THREADS};
 use biglock_udp::UdpConfig;
 
-use crate::host::{ClosedPorts, Host, Parcel};
+use crate::host::{Host, Parcel};
 use crate::locked;
+use crate::probes::ClosedPorts;
 
 /// A node that runs this many loop iterations without time passing is considered stuck.
 const MAX_TURNS: usize = 2000;

@@ -8,8 +8,9 @@ use std::time::Duration;
 use biglock::{Clock, StartError, Time};
 use biglock_doubles::network::VirtualNetwork;
 
-use crate::host::{ClosedPorts, Parcel};
+use crate::host::Parcel;
 use crate::machine::{Machine, Setup, State};
+use crate::probes::ClosedPorts;
 use crate::tasks::Tasks;
 use crate::{System, locked};
 
