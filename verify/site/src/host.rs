@@ -16,7 +16,7 @@ use fastrand::Rng;
 use crate::probes::{ClosedPorts, Seeded};
 
 /// The datagrams of one call, and the other host.
-pub type Parcel = (SocketAddr, Vec<Vec<u8>>);
+pub(crate) type Parcel = (SocketAddr, Vec<Vec<u8>>);
 
 /// What was passed to a socket, and the datagrams that have arrived there.
 #[derive(Default)]
@@ -97,7 +97,7 @@ impl Faults {
     }
 
     /// The result of a call that receives.
-    pub fn on_receive(&mut self) -> io::Result<()> {
+    pub(crate) fn on_receive(&mut self) -> io::Result<()> {
         use ErrorKind::*;
         self.fail(
             Fault::ReceiveFails,
@@ -108,8 +108,7 @@ impl Faults {
 
 /// A transport, and the state of its threads.
 pub struct Host {
-    /// The transport.
-    pub udp: UdpTransport,
+    udp: UdpTransport,
     /// Its socket.
     pub socket: Arc<Socket>,
     receiver: Receiver,
@@ -118,15 +117,6 @@ pub struct Host {
 }
 
 impl Host {
-    /// A transport for the node behind `inbox`. Its reader answers each question with as many
-    /// bytes as its digits say.
-    pub fn new(config: UdpConfig, inbox: Inbox, clock: Clock, seed: u64) -> Host {
-        let (udp, socket) = Host::bind(config, clock, ClosedPorts::default(), seed);
-        let length = |digits: &[u8]| str::from_utf8(digits).unwrap().parse().unwrap();
-        let udp = udp.with_reader(move |digits| vec![7; length(digits)].into());
-        Host::start(udp, socket, inbox)
-    }
-
     pub(crate) fn bind(
         config: UdpConfig,
         clock: Clock,
@@ -153,20 +143,10 @@ impl Host {
         }
     }
 
-    /// Lets the receiver handle `parcel`.
-    pub fn receive(&mut self, parcel: Parcel) {
-        self.socket.arrive(parcel);
-        self.run_receiver();
-    }
-
-    /// Takes at least one turn of the receiver, and continues until the socket is empty.
-    pub(crate) fn run_receiver(&mut self) {
-        loop {
-            assert!(self.receiver.turn(&mut Outside::caller()));
-            if self.socket.arrived.lock().unwrap().is_empty() {
-                return;
-            }
-        }
+    /// Takes a turn of the receiver, and returns whether it has more work.
+    pub(crate) fn run_receiver(&mut self) -> bool {
+        assert!(self.receiver.turn(&mut Outside::caller()));
+        !self.socket.arrived.lock().unwrap().is_empty() || self.receiver.has_backlog()
     }
 
     /// Whether every transfer has ended, and every request has its reply.
@@ -177,7 +157,7 @@ impl Host {
 
     /// Takes the turns of the sender and the failure detector that are due, and returns the time of
     /// the next one.
-    pub fn run_sender(&self, now: Time) -> Time {
+    pub(crate) fn run_sender(&self, now: Time) -> Time {
         let (monitor, outside) = (self.udp.monitor(), &mut Outside::caller());
         for _ in 0..10_000 {
             let (sender, checks) = monitor.enter(outside, "read the timer", |state| {
@@ -202,7 +182,7 @@ impl Host {
 
 impl Socket {
     /// An empty socket, with or without GSO and GRO.
-    pub fn new(has_offload: bool) -> Socket {
+    pub(crate) fn new(has_offload: bool) -> Socket {
         Socket {
             has_offload,
             ..Socket::default()
@@ -210,13 +190,13 @@ impl Socket {
     }
 
     /// Adds datagrams to those that wait for the receiver.
-    pub fn arrive(&self, (from, datagrams): Parcel) {
+    pub(crate) fn arrive(&self, (from, datagrams): Parcel) {
         let datagrams = datagrams.into_iter().map(|bytes| (from, bytes));
         self.arrived.lock().unwrap().extend(datagrams);
     }
 
     /// Takes the datagrams that were sent.
-    pub fn take_sent(&self) -> Vec<Parcel> {
+    pub(crate) fn take_sent(&self) -> Vec<Parcel> {
         std::mem::take(&mut self.sent.lock().unwrap())
     }
 }

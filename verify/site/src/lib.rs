@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use machine::{Machine, Setup, State};
 pub use site::{Datagram, Scenario, Site};
-pub use system::System;
+pub use system::{PROCESS_ID, Resources, System};
 
 /// Locks `mutex` even after a failed check, because destructors still use it.
 pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

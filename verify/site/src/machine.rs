@@ -1,10 +1,13 @@
 //! A node and its UDP transport without threads. The site runs each thread's loop iterations.
 
+use std::mem::take;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use biglock::lock::{Observer, Step};
 use biglock::node::{NodeState, NodeThreads};
+use biglock::raft::Raft;
 use biglock::{
     Bytes, Config, Inbox, Node, Outside, StartError, StateMachine, Stopped, Storage, Time,
 };
@@ -15,6 +18,7 @@ use biglock_udp::UdpConfig;
 use crate::host::{Host, Parcel};
 use crate::locked;
 use crate::probes::ClosedPorts;
+use crate::tasks::{NewTask, Tasks};
 
 /// A node that runs this many loop iterations without time passing is considered stuck.
 const MAX_TURNS: usize = 2000;
@@ -58,11 +62,25 @@ pub struct Machine {
     /// How long each of the node's [`THREADS`] takes to begin a turn, which stands in for the time
     /// that the turn takes. Default: no time.
     pub delays: [Duration; 6],
+    /// Whether those delays only apply to a thread that was idle, and so add a fixed latency.
+    pub delays_only_when_idle: bool,
     /// How long a datagram waits for the receiver, which meanwhile collects others.
     pub receiver_delay: Duration,
+    /// Whether the state machine and the reader may [sleep](crate::System::sleep).
+    pub may_block: bool,
+    /// The CPU time that a datagram from this address costs, and one to it. The machine has one
+    /// core, so it does nothing else meanwhile.
+    pub costs: Option<fn(SocketAddr) -> [Duration; 2]>,
     pub(crate) state: State,
     /// The next time at which a thread of the node or its transport has work.
-    pub(crate) due: Time,
+    due: Time,
+    /// The cost of the datagrams that have arrived since the latest work.
+    arrival_costs: Duration,
+    /// When the CPU has finished that work, and the datagrams that leave then.
+    busy_until: Time,
+    unsent: Vec<Parcel>,
+    /// The apply thread's turn, while it sleeps.
+    blocked: Tasks,
     node: Arc<NodeThreads>,
     watch: Arc<Watch>,
     loops: Loops,
@@ -109,7 +127,14 @@ impl Machine {
             host: Host::start(udp, socket, Inbox::new(node.clone())),
             delays: Default::default(),
             receiver_delay: Duration::ZERO,
+            delays_only_when_idle: false,
+            may_block: false,
+            costs: None,
             state: State::Runs,
+            arrival_costs: Duration::ZERO,
+            busy_until: Time::ZERO,
+            unsent: Vec::new(),
+            blocked: Tasks::default(),
             due: clock.now(),
             node,
             watch,
@@ -130,6 +155,17 @@ impl Machine {
         &self.node
     }
 
+    /// Looks at the node's protocol state.
+    pub fn raft<R>(&self, look: impl FnOnce(&Raft) -> R) -> R {
+        (self.node.monitor()).enter(&mut Outside::caller(), "look", |state| look(&state.raft))
+    }
+
+    /// Starts a campaign now, as the election thread does at its deadline.
+    pub fn campaign(&mut self) {
+        let (node, outside) = (self.node(), &mut Outside::caller());
+        self.loops.ballot = node.run_section(outside, "campaign", |it, now| Some(it.campaign(now)));
+    }
+
     /// Whether the node runs, and considers itself the leader.
     pub fn leads(&self) -> bool {
         self.state == State::Runs && locked(&self.watch.0).1
@@ -141,32 +177,69 @@ impl Machine {
     }
 
     pub(crate) fn arrive(&mut self, now: Time, parcel: Parcel) {
+        self.arrival_costs += self.cost(&parcel, 0);
         self.host.socket.arrive(parcel);
         self.next_read = self.next_read.min(now + self.receiver_delay);
         self.due = self.due.min(self.next_read);
     }
 
-    /// Runs all work of the node and its transport that is due at `now`.
-    pub(crate) fn work(&mut self, now: Time) {
+    fn cost(&self, (other, batch): &Parcel, direction: usize) -> Duration {
+        let each = self.costs.map(|costs| costs(*other)[direction]);
+        each.unwrap_or_default() * batch.len() as u32
+    }
+
+    /// When to call [`work`](Machine::work).
+    pub(crate) fn due(&self) -> Time {
+        let due = self.unsent.first().map_or(self.due, |_| Time::ZERO);
+        due.max(self.busy_until)
+    }
+
+    /// Does the work that is due, and returns the datagrams that leave now.
+    pub(crate) fn work(&mut self, now: Time) -> Vec<Parcel> {
+        if self.unsent.is_empty() {
+            self.take_turns(now);
+            self.unsent = self.host.socket.take_sent();
+            let sends: Duration = self.unsent.iter().map(|it| self.cost(it, 1)).sum();
+            self.busy_until = now + sends + take(&mut self.arrival_costs);
+        }
+        if now < self.busy_until {
+            return Vec::new();
+        }
+        take(&mut self.unsent)
+    }
+
+    /// Runs all turns of the node and its transport that are due at `now`.
+    fn take_turns(&mut self, now: Time) {
         if self.next_read <= now {
-            self.host.run_receiver();
             self.next_read = now + READ_TIMEOUT;
+            while self.host.run_receiver() {
+                if self.costs.is_some() {
+                    // The turn takes time, in which further datagrams can arrive.
+                    self.next_read = now + Duration::from_nanos(1);
+                    break;
+                }
+            }
         }
         for _ in 0..MAX_TURNS {
+            self.blocked.run(now);
             let (start, thread) = self.next_turn(now);
             if start <= now {
-                self.starts[thread] = None;
-                self.loops.turn(THREADS[thread], &self.node);
-                if THREADS[thread] == "apply" {
-                    // A real thread does this before it sleeps. Otherwise it would seem to hang.
-                    let (monitor, outside) = (self.node.monitor(), &mut Outside::caller());
-                    monitor.enter(outside, "end a turn", |state| state.end_apply_turn());
+                self.starts[thread] = self.delays_only_when_idle.then_some(now);
+                let node = self.node.clone();
+                match THREADS[thread] {
+                    "apply" if self.may_block => self.blocked.add(NewTask {
+                        body: Box::new(move || apply_turn(&node)),
+                        is_dispatcher: false,
+                    }),
+                    "apply" => apply_turn(&node),
+                    name => self.loops.turn(name, &node),
                 }
                 continue;
             }
             // The failure detector can give the node more work.
             let transport = self.host.run_sender(now);
-            self.due = transport.min(self.next_turn(now).0).min(self.next_read);
+            let threads = self.next_turn(now).0.min(self.blocked.due());
+            self.due = transport.min(threads).min(self.next_read);
             if now < self.due {
                 return;
             }
@@ -179,12 +252,20 @@ impl Machine {
         let times = self.loops.times_with_checks(locked(&self.watch.0).0);
         let mut first = (Time::NEVER, 0);
         for (thread, due) in times.into_iter().enumerate() {
+            let due = due.filter(|_| THREADS[thread] != "apply" || self.blocked.is_empty());
             let (due, start) = (due.unwrap_or(Time::NEVER), &mut self.starts[thread]);
             *start = (due <= now).then(|| start.unwrap_or(now + self.delays[thread]));
             first = first.min((start.unwrap_or(due), thread));
         }
         first
     }
+}
+
+fn apply_turn(node: &NodeThreads) {
+    Loops::default().turn("apply", node);
+    // A real thread does this before it sleeps. Otherwise it would seem to hang.
+    let (monitor, outside) = (node.monitor(), &mut Outside::caller());
+    monitor.enter(outside, "end a turn", |state| state.end_apply_turn());
 }
 
 impl Drop for Machine {

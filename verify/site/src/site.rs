@@ -26,7 +26,8 @@ pub struct Datagram {
 }
 
 enum Event {
-    Arrival(Datagram),
+    Arrival(Vec<Datagram>),
+    Alarm(usize),
     Change(SocketAddr, State),
 }
 
@@ -94,7 +95,17 @@ impl Site {
 
     /// Makes `datagram` arrive after this time.
     pub fn carry(&mut self, time: Duration, datagram: Datagram) {
-        (self.events).schedule(self.now() + time, Event::Arrival(datagram));
+        self.carry_batch(time, vec![datagram]);
+    }
+
+    /// Makes these datagrams arrive together after this time.
+    pub fn carry_batch(&mut self, time: Duration, batch: Vec<Datagram>) {
+        (self.events).schedule(self.now() + time, Event::Arrival(batch));
+    }
+
+    /// Calls [`Scenario::on_alarm`] with `number` after this time.
+    pub fn set_alarm(&mut self, time: Duration, number: usize) {
+        (self.events).schedule(self.now() + time, Event::Alarm(number));
     }
 
     /// Passes a datagram to its receiver. If its port is closed, a client that sent it is told so.
@@ -117,12 +128,11 @@ impl Site {
     fn work(&mut self) -> Result<Vec<(SocketAddr, Parcel)>, Time> {
         let (now, mut due) = (self.now(), Time::NEVER);
         for (&from, machine) in &mut self.machines {
-            if machine.state == State::Runs && machine.due <= now {
-                machine.work(now);
-                let sent = machine.host.socket.take_sent();
+            if machine.state == State::Runs && machine.due() <= now {
+                let sent = machine.work(now);
                 return Ok(Vec::from_iter(sent.into_iter().map(|it| (from, it))));
             } else if machine.state == State::Runs {
-                due = due.min(machine.due);
+                due = due.min(machine.due());
             }
         }
         for task in self.system.take_new_tasks() {
@@ -146,6 +156,15 @@ pub trait Scenario: Sized {
     /// site [`carry`](Site::carry) it.
     fn on_send(&mut self, datagram: Datagram);
 
+    /// The same for the datagrams of one system call, which all have the same source and
+    /// destination.
+    fn on_send_batch(&mut self, batch: Vec<Datagram>) {
+        batch.into_iter().for_each(|it| self.on_send(it));
+    }
+
+    /// Handles an alarm that was [set](Site::set_alarm).
+    fn on_alarm(&mut self, _number: usize) {}
+
     /// Handles a datagram that the site has carried.
     fn on_arrival(&mut self, datagram: Datagram) {
         self.site().deliver(datagram);
@@ -157,12 +176,13 @@ pub trait Scenario: Sized {
             match self.site().work() {
                 Ok(sent) => {
                     for (from, (to, batch)) in sent {
-                        (batch.into_iter())
-                            .for_each(|bytes| self.on_send(Datagram { from, to, bytes }));
+                        let batch = batch.into_iter().map(|bytes| Datagram { from, to, bytes });
+                        self.on_send_batch(batch.collect());
                     }
                 }
                 Err(due) => match self.site().events.advance(due.min(until)) {
-                    Some(Event::Arrival(datagram)) => self.on_arrival(datagram),
+                    Some(Event::Arrival(all)) => all.into_iter().for_each(|it| self.on_arrival(it)),
+                    Some(Event::Alarm(number)) => self.on_alarm(number),
                     Some(Event::Change(address, state)) => self.site().set_state(address, state),
                     None if until < due => return false,
                     None => {}

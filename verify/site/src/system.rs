@@ -1,11 +1,12 @@
 //! The operating system of the clients: their threads, sockets and clock.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::{pending, poll_fn};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -26,18 +27,41 @@ use crate::tasks::{self, NewTask};
 pub struct System {
     clock: Clock,
     tables: Arc<Mutex<Tables>>,
+    resources: Arc<Mutex<Resources>>,
+}
+
+thread_local! {
+    /// The process that clients see themselves in. A test changes it to imitate a fork.
+    pub static PROCESS_ID: Cell<u32> = const { Cell::new(1) };
+}
+
+/// What the clients can use, and what they have used.
+#[derive(Default)]
+pub struct Resources {
+    /// All sockets that were ever opened.
+    pub sockets: Vec<Arc<Socket>>,
+    /// The limit on their number.
+    pub max_sockets: Option<usize>,
+    /// The number of jobs that the clients have started on threads of their own.
+    pub jobs: usize,
+    /// What every host name resolves to, without a delay. If it is `None`, lookups fail.
+    pub resolves_to: Option<SocketAddr>,
+    /// The number of lookups.
+    pub dns_queries: usize,
+    /// How long the thread that begins a lookup is held up, as on a busy machine.
+    pub dns_stall: Duration,
 }
 
 struct Tables {
     new_tasks: Vec<NewTask>,
     ports: BTreeMap<SocketAddr, Arc<Port>>,
-    last_port: u16,
+    lookups: VecDeque<NodeAddress>,
     random: Rng,
 }
 
 /// The socket of one lane.
 struct Port {
-    socket: Socket,
+    socket: Arc<Socket>,
     /// The addresses from which the socket has got "port unreachable".
     closed: Mutex<VecDeque<SocketAddr>>,
     reader: Mutex<Option<Waker>>,
@@ -51,10 +75,19 @@ impl System {
         let tables = Arc::new(Mutex::new(Tables {
             new_tasks: Vec::new(),
             ports: BTreeMap::new(),
-            last_port: 0,
+            lookups: VecDeque::new(),
             random: Rng::with_seed(seed),
         }));
-        System { clock, tables }
+        System {
+            clock,
+            tables,
+            resources: Arc::default(),
+        }
+    }
+
+    /// What the clients can use, and what they have used.
+    pub fn resources(&self) -> MutexGuard<'_, Resources> {
+        locked(&self.resources)
     }
 
     /// The virtual time.
@@ -91,22 +124,30 @@ impl System {
         self.wait(self.now() + time, pending::<()>());
     }
 
+    /// Creates a client on the host `ip` that has no threads, for one blocking call at a time.
+    pub fn threadless_client(&self, config: ClientConfig, ip: IpAddr) -> Client {
+        let (system, has_offload) = (self.clone(), config.offload);
+        let surroundings = ClientSystem {
+            open_socket: Box::new(move || system.open_socket(ip, has_offload)),
+            lookups: Box::new(self.clone()),
+            clock: self.clock.clone(),
+            process_id: || PROCESS_ID.get(),
+        };
+        Client::over(config, surroundings).expect("the configuration is valid")
+    }
+
     /// Creates a client on the host `ip`, whose threads are tasks. Use the `_async` form of its
     /// commands and reads, because the blocking form can wait for another thread.
     pub fn client(&self, config: ClientConfig, ip: IpAddr) -> Client {
-        let (system, has_offload) = (self.clone(), config.offload);
-        let surroundings = ClientSystem {
-            open_socket: Box::new(move || Ok(system.open_socket(ip, has_offload))),
-            lookups: Box::new(self.clone()),
-            clock: self.clock.clone(),
-            process_id: || 1,
-        };
-        let client = Client::over(config, surroundings).expect("the configuration is valid");
+        let client = self.threadless_client(config, ip);
         let (system, threads) = (self.clone(), client.manual_threads());
         let dispatch = move || {
             loop {
                 match threads.take_job() {
-                    Ok(job) => system.spawn(move || job.run()),
+                    Ok(job) => {
+                        system.resources().jobs += 1;
+                        system.spawn(move || job.run());
+                    }
                     Err(due) => tasks::park(due),
                 }
             }
@@ -115,22 +156,30 @@ impl System {
         client
     }
 
-    fn open_socket(&self, ip: IpAddr, has_offload: bool) -> LaneSocket {
+    fn open_socket(&self, ip: IpAddr, has_offload: bool) -> io::Result<LaneSocket> {
+        let Resources {
+            sockets,
+            max_sockets,
+            ..
+        } = &mut *self.resources();
+        if max_sockets.is_some_and(|limit| sockets.len() >= limit) {
+            return Err(io::Error::other("too many open files"));
+        }
         let port = Arc::new(Port {
-            socket: Socket::new(has_offload),
+            socket: Arc::new(Socket::new(has_offload)),
             closed: Mutex::default(),
             reader: Mutex::default(),
         });
         let tables = &mut *locked(&self.tables);
-        tables.last_port += 1;
-        let local = SocketAddr::new(ip, tables.last_port);
+        sockets.push(port.socket.clone());
+        let local = SocketAddr::new(ip, sockets.len() as u16);
         tables.ports.insert(local, port.clone());
-        LaneSocket {
+        Ok(LaneSocket {
             socket: Box::new(OpenPort(self.clone(), port)),
             local,
             seed: tables.random.u64(..),
             salt: tables.random.u128(..),
-        }
+        })
     }
 
     pub(crate) fn take_new_tasks(&self) -> Vec<NewTask> {
@@ -186,6 +235,10 @@ impl Datagrams for OpenPort {
         self.1.socket.receive_batch_now(buffer)
     }
 
+    fn is_congested(&self) -> bool {
+        self.1.socket.is_congested()
+    }
+
     fn receive_buffer(&self) -> usize {
         // Linux doubles it.
         2 * CLIENT_RECEIVE_BUFFER
@@ -199,6 +252,7 @@ impl ClientDatagrams for OpenPort {
 
     fn receive_batch_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<ReceivedBatch> {
         let OpenPort(system, port) = self;
+        locked(&port.socket.faults).on_receive()?;
         let arrival = poll_fn(|context| {
             if !locked(&port.closed).is_empty() {
                 return Poll::Ready(Err(ErrorKind::ConnectionRefused.into()));
@@ -216,14 +270,21 @@ impl ClientDatagrams for OpenPort {
     }
 }
 
-/// There are no host names. A client still waits here when it pauses.
+/// A client also waits here when it pauses.
 impl HostLookups for System {
     fn begin(&self, name: &NodeAddress) {
-        panic!("the client looks up {name}");
+        locked(&self.tables).lookups.push_back(name.clone());
+        self.resources().dns_queries += 1;
+        let stall = self.resources().dns_stall;
+        self.sleep(stall);
     }
 
     fn next(&self, wait: Duration) -> Option<(NodeAddress, io::Result<Vec<SocketAddr>>)> {
-        self.sleep(wait);
-        None
+        if locked(&self.tables).lookups.is_empty() {
+            self.sleep(wait);
+        }
+        let found = self.resources().resolves_to.map(|address| vec![address]);
+        let found = found.ok_or_else(|| io::Error::other("the name server is down"));
+        Some((locked(&self.tables).lookups.pop_front()?, found))
     }
 }

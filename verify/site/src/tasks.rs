@@ -79,6 +79,10 @@ impl Tasks {
         });
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     /// When the next task can run.
     pub(crate) fn due(&self) -> Time {
         let times = self.waiting.iter().map(Task::due);

@@ -1,6 +1,4 @@
-//! Exchanges without a socket. `tests/client/tables` has the combinations of their inputs.
-
-mod overload;
+//! Exchanges without a socket. `tests/site/client` has the combinations of their inputs.
 
 use biglock::SessionReply;
 
