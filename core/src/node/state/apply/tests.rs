@@ -102,7 +102,7 @@ impl Follower {
         state.end_apply_pause(now);
         while state.has_job() {
             let (mut applier, job) = state.take_job().unwrap();
-            let done = applier.run_with(job, usize::MAX, &mut || ());
+            let done = applier.run_with(job, usize::MAX, &mut |_| false);
             if let ApplyResult::Applied { replies, .. } = &done {
                 self.replies
                     .extend(replies.iter().map(|(_, reply)| reply.clone()));
