@@ -1,6 +1,5 @@
 //! Runs the simulator's tests (the lab suite) with new seeds on all cores for a given time. Stops
-//! at the first failure and prints how to reproduce it. A long run also checks coverage: it fails
-//! if some pair of features or faults was never tested together.
+//! at the first failure and prints how to reproduce it.
 //!
 //! ```sh
 //! cargo run --release -p biglock-verify --example soak -- --minutes 60
@@ -106,9 +105,6 @@ fn main() -> ExitCode {
         soak.join().expect("a failed test does not panic here")
     });
     let runs = ended.into_inner();
-    if let Some(pairs) = ran.pairs() {
-        println!("{pairs}");
-    }
     if !ran.passed() {
         println!("FAILED after {runs} runs");
         return ExitCode::FAILURE;

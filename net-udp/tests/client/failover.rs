@@ -12,7 +12,7 @@ use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome, SAFE_DATAGRAM};
 
 use crate::cluster::{CLUSTER, Cluster, Server, bind};
 use crate::common::{TIMEOUT, client_config, loopback, socket};
-use crate::fake_node::{fake_node, request};
+use crate::fake_node::request;
 
 /// The number of a query about the request 1.
 const QUERY: u64 = 1 << 63 | 1;
@@ -60,25 +60,6 @@ fn a_client_notices_a_closed_port() {
         };
         assert!((0..30).any(attempt));
     }
-}
-
-/// The state machine of node 1 hangs. Each call ends before the client would leave that node.
-#[test]
-fn the_next_read_avoids_a_node_that_kept_the_last_one() {
-    let node = |id| {
-        fake_node(id, move |request| match request.ask {
-            AnyAsk::Read(_) if id == 1 => None,
-            AnyAsk::Read(question) => Some(Outcome::Value(question)),
-            _ => Some(Outcome::Busy),
-        })
-    };
-    let nodes = [node(1), node(2)];
-    let addresses = nodes.iter().map(|node| node.address);
-    let mut config = client_config(CLUSTER, (1..).map(NodeId).zip(addresses));
-    config.timeout = Duration::from_millis(90);
-    let client = biglock_udp::Client::connect(config).unwrap();
-    // On a busy machine, a call to node 2 may time out, too.
-    assert!((0..30).any(|_| client.read("a").is_ok()));
 }
 
 #[test]

@@ -17,29 +17,10 @@ pub fn fake_node<Replies: IntoIterator<Item = Outcome>>(
     id: u64,
     mut answer: impl FnMut(ClientRequest<AnyAsk>) -> Replies + Send + 'static,
 ) -> FakeServer {
-    serve(id, move |request| (request.xid, answer(request)))
-}
-
-/// As [`fake_node`], and `answer` also returns the tag of the node's cluster.
-pub fn tagged_node(
-    id: u64,
-    mut answer: impl FnMut(AnyAsk) -> (u64, Option<Outcome>) + Send + 'static,
-) -> FakeServer {
-    serve(id, move |request| {
-        let (tag, outcome) = answer(request.ask);
-        ((request.xid & 0x8000_0000_ffff_ffff) | (tag << 32), outcome)
-    })
-}
-
-fn serve<Replies: IntoIterator<Item = Outcome>>(
-    id: u64,
-    mut answer: impl FnMut(ClientRequest<AnyAsk>) -> (u64, Replies) + Send + 'static,
-) -> FakeServer {
     FakeServer::new(move |socket, datagram, from| {
         let request = request(datagram).expect("a request");
-        let (client, buffer) = (request.client, &mut [0; SAFE_DATAGRAM]);
-        let (xid, outcomes) = answer(request);
-        for outcome in outcomes {
+        let (client, xid, buffer) = (request.client, request.xid, &mut [0; SAFE_DATAGRAM]);
+        for outcome in answer(request) {
             let reply = ClientReply {
                 client,
                 xid,

@@ -1,102 +1,23 @@
-//! Clients with lost replies, duplicated requests and servers with unusual answers.
+//! Clients with lost replies, and servers with unusual answers.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
-use std::thread::{self};
+use std::sync::mpsc;
 use std::time::Duration;
 
-use biglock::{NodeId, SessionReply, SessionRequest};
+use biglock::{Config, NodeId, SessionReply, SessionRequest};
 use biglock_doubles::udp::FakeServer;
-use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome};
+use biglock_udp::codec::{AnyAsk, ClientRequest, Outcome};
 use biglock_udp::{Client, ClientError, KvClient, LastResponse};
 use bytes::Bytes;
 
 use crate::bytes;
-use crate::cluster::{CLUSTER, Cluster, bind};
-use crate::common::{TIMEOUT, client_config};
+use crate::cluster::{CLUSTER, Cluster, Server, bind};
+use crate::common::{TIMEOUT, client_config, loopback};
 use crate::fake_node::fake_node;
 
 fn client_of(server: &FakeServer) -> KvClient {
     let mut config = client_config(CLUSTER, [(NodeId(1), server.address)]);
     config.timeout = TIMEOUT;
     KvClient::connect(config).unwrap()
-}
-
-/// A network that loses the first reply to every request, and delivers every request three times.
-#[test]
-fn lost_replies_and_duplicated_requests_change_nothing() {
-    let cluster = Cluster::start(1);
-    let server = cluster.addresses[&NodeId(1)];
-    let mut replies: BTreeMap<Vec<u8>, u32> = BTreeMap::new();
-    let network = FakeServer::relay(None, server, move |datagram| {
-        if !datagram.is_reply {
-            return (0..3).for_each(|_| datagram.forward());
-        }
-        // The numbers of the client and of the request come first.
-        let number = datagram.bytes[codec::HEADER..codec::HEADER + 16].to_vec();
-        let replies = replies.entry(number).or_default();
-        *replies += 1;
-        if *replies > 1 {
-            datagram.forward();
-        }
-    });
-    let client = client_of(&network);
-    for number in 0..8 {
-        client.append("log", format!("{number} ")).unwrap();
-    }
-    let all = client.get("log").unwrap();
-    assert_eq!(all, Some(bytes("0 1 2 3 4 5 6 7 ")));
-}
-
-/// One leader runs a command, and its reply is lost. The next leader answers without running it
-/// again.
-#[test]
-fn a_command_that_a_dead_leader_ran_does_not_run_again() {
-    let mut cluster = Cluster::start(3);
-    let drop_replies = Arc::new(AtomicBool::new(false));
-    let network = |server: SocketAddr| {
-        let drop_replies = drop_replies.clone();
-        FakeServer::relay(None, server, move |datagram| {
-            if !datagram.is_reply || !drop_replies.load(Ordering::SeqCst) {
-                datagram.forward();
-            }
-        })
-    };
-    let networks: BTreeMap<NodeId, FakeServer> = cluster
-        .addresses
-        .iter()
-        .map(|(&id, &at)| (id, network(at)))
-        .collect();
-    let mut config = cluster.config();
-    config.servers = networks
-        .iter()
-        .map(|(&id, relay)| (id, relay.address))
-        .collect();
-    let client = KvClient::connect(config).unwrap();
-    client.append("log", "0 ").unwrap();
-
-    drop_replies.store(true, Ordering::SeqCst);
-    let append = thread::Builder::new()
-        .spawn(move || {
-            client.append("log", "1 ").unwrap();
-            client
-        })
-        .unwrap();
-    // Another client reads directly from the cluster.
-    let other = cluster.client();
-    while other.get("log").unwrap() != Some(bytes("0 1 ")) {
-        assert!(!append.is_finished(), "the reply was lost");
-    }
-    let leader = cluster.leader();
-    cluster.stop(leader);
-    // A new leader exists before its replies can reach the first client.
-    other.append("log", "2 ").unwrap();
-    drop_replies.store(false, Ordering::SeqCst);
-    let client = append.join().unwrap();
-    client.append("log", "3 ").unwrap();
-    assert_eq!(client.get("log").unwrap(), Some(bytes("0 1 2 3 ")));
 }
 
 /// A server that opens every session, and answers commands with the result of `answer`.
@@ -288,13 +209,53 @@ fn a_cluster_that_lost_its_data_is_a_new_one() {
     cluster.stop(1);
     // `stop` has dropped the last handle, so the address is free.
     let transport = bind(1, cluster.addresses[&NodeId(1)]);
-    let again = crate::cluster::Server::start(biglock::Config::new(1, [1]), transport);
+    let again = Server::start(Config::new(1, [1]), transport);
     cluster.nodes.insert(1, again);
     // The client cannot know whether the command ran before the data was lost.
     let error = client.append("a", "1").unwrap_err();
     assert!(matches!(error, ClientError::SessionExpired), "{error}");
     client.append("a", "2").unwrap();
     assert_eq!(client.get("a").unwrap(), Some(bytes("2")));
+}
+
+/// A cluster in memory has no identity, so a client cannot tell that it has started afresh. Both
+/// clients get the same session ID. Either can have the higher sequence numbers.
+#[test]
+fn clients_that_share_a_session_lose_no_write_and_fail_once() {
+    let start = |address| {
+        let server = Server::start(Config::new(1, [1]), bind(1, address));
+        server.node.wait_for_leader(TIMEOUT).unwrap();
+        server.node.read_barrier().unwrap();
+        server
+    };
+    let connect = |address| {
+        let mut config = client_config(CLUSTER, [(NodeId(1), address)]);
+        (config.timeout, config.patience) = (TIMEOUT, 10 * TIMEOUT);
+        KvClient::connect(config).unwrap()
+    };
+    let mut has_shared = false;
+    for (old_calls, new_calls) in [(1, 1), (1, 2), (2, 1), (1, 20), (20, 2)] {
+        let former = start(loopback());
+        let address = former.transport.local_addr();
+        let [old, new] = [address; 2].map(connect);
+        (0..old_calls).for_each(|_| old.put("a", "old").unwrap());
+        former.node.shutdown().unwrap();
+        let fresh = start(address);
+        (0..new_calls).for_each(|_| new.put("a", "new").unwrap());
+
+        let (clients, mut failures) = ([old, new], 0);
+        for turn in 0..10 {
+            let key = turn.to_string();
+            match clients[turn % 2].append(key.clone(), "x") {
+                Ok(_) => assert_eq!(fresh.store.get(&key), Some(bytes("x"))),
+                Err(ClientError::SessionExpired) => failures += 1,
+                Err(error) => panic!("{error}"),
+            }
+        }
+        assert!(failures <= 1, "after {old_calls} and {new_calls} calls");
+        has_shared |= failures == 1;
+    }
+    assert!(has_shared, "the clients never got the same session ID");
 }
 
 #[test]

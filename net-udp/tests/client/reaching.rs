@@ -1,18 +1,12 @@
 //! How a client finds the nodes: by names, by wrong numbers, and after they were replaced.
 
-use std::net::UdpSocket;
-use std::sync::mpsc;
-use std::time::Duration;
-
 use biglock::NodeId;
 use biglock::raft::Change;
-use biglock_udp::codec::{AnyAsk, Outcome};
-use biglock_udp::{Client, ClientConfig, KvClient, NodeAddress};
+use biglock_udp::{ClientConfig, KvClient, NodeAddress};
 
 use crate::bytes;
 use crate::cluster::{CLUSTER, Cluster, Server, bind, joining};
 use crate::common::{TIMEOUT, client_config, loopback};
-use crate::fake_node::fake_node;
 
 fn connect(mut config: ClientConfig) -> KvClient {
     config.insecure = true;
@@ -75,59 +69,6 @@ fn a_client_outlives_the_replacement_of_all_members() {
     cluster.stop(6);
     client.append("a", "x").unwrap();
     assert_eq!(client.get("a").unwrap(), Some(bytes("xxxxxx")));
-}
-
-/// The only configured node is also the only one that has ever answered.
-#[test]
-fn a_client_learns_the_members_without_a_failure() {
-    let mut cluster = Cluster::start(3);
-    // A read needs no redirection. A later one receives the list.
-    let client = cluster.client_of([1]);
-    for _ in 0..100 {
-        client.get("a").unwrap();
-    }
-    cluster.stop(1);
-    client.put("a", "1").unwrap();
-}
-
-/// With keys, a list that waits in the socket until a much later call has expired by then.
-#[test]
-fn after_a_pause_a_client_asks_for_the_members_before_its_request() {
-    // It answers reads, and reports the requests for the members up to the second one.
-    let (mut lists, (report, reported)) = (0, mpsc::channel());
-    let node = fake_node(1, move |request| {
-        let AnyAsk::Read(question) = request.ask else {
-            lists += u32::from(request.ask == AnyAsk::Members);
-            return None;
-        };
-        if question == "second" {
-            let _ = report.send(lists);
-        }
-        Some(Outcome::Value(question))
-    });
-    let mut config = client_config(CLUSTER, [(NodeId(1), node.address)]);
-    config.timeout = TIMEOUT;
-    let client = Client::connect(config).unwrap();
-    client.read("first").unwrap();
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "the pause is under test, and this client has a real clock"
-    )]
-    std::thread::sleep(Duration::from_millis(1100));
-    client.read("second").unwrap();
-    assert_eq!(reported.try_recv(), Ok(2));
-}
-
-/// The timeout is shorter than the time after which a call tries another address.
-#[test]
-fn short_calls_leave_a_silent_address() {
-    let cluster = Cluster::start(1);
-    let (id, silent) = (NodeId(1), UdpSocket::bind(loopback()).unwrap());
-    let mut config = client_config(CLUSTER, [(id, silent.local_addr().unwrap())]);
-    config.hosts.insert(id, cluster.addresses[&id].into());
-    config.timeout = Duration::from_millis(50);
-    let client = KvClient::connect(config).unwrap();
-    assert!((0..400).any(|_| client.get("a").is_ok()));
 }
 
 #[test]

@@ -73,11 +73,6 @@ impl<Event> VirtualNetwork<Event> {
         self.events.insert((time, self.scheduled), event);
     }
 
-    /// Sends a datagram of `length` bytes over `link`, and schedules `arrival` for when it arrives.
-    pub fn send(&mut self, link: &mut Link, length: usize, arrival: Event) {
-        self.schedule(link.carry(self.now(), length), arrival);
-    }
-
     /// Advances the clock to the next event, and returns that event. If no event is due by `until`,
     /// advances the clock to `until` and returns `None`.
     pub fn advance(&mut self, until: Time) -> Option<Event> {

@@ -11,7 +11,6 @@ use super::callers::Call;
 use super::disk::read_snapshot;
 use super::goals::Reached;
 use super::machine::{LAG, Machine};
-use super::pairs::Ingredient;
 use super::{Context, Event, NodeEvent, between};
 
 /// The next step of a backup. Each variant holds the cluster's commit index from when the backup
@@ -51,7 +50,6 @@ impl Machine {
                         "a backup of {} fails without a fault: {error}",
                         self.id
                     );
-                    context.note(Ingredient::DamagedData, true);
                     self.call(context, |node, now| {
                         node.chunk_unreadable(now, snapshot.last, error);
                     });

@@ -14,7 +14,6 @@ use biglock_spec::invariants::{Proposal, check_read, enforce};
 use super::backup::BackupStep;
 use super::goals::Reached;
 use super::machine::{Machine, Thread};
-use super::pairs::Ingredient;
 use super::{Context, Disk};
 
 /// A call to a node.
@@ -144,11 +143,9 @@ impl Machine {
             reached: None,
             panics: false,
         };
-        let changes = matches!(call, Call::Change(_));
         let (awaits, now, work) = self.section(context, |node, now| {
             (caller.call(node, now, call), now, node.take_work())
         });
-        context.note(Ingredient::MemberChange, changes && awaits.is_some());
         if let Some(goal) = caller.reached {
             context.reaches(goal, true);
         }

@@ -26,7 +26,6 @@ use bytes::Bytes;
 
 use super::Context;
 use super::disk::Disk;
-use super::pairs::Ingredient;
 use super::replicated::{Configurations, SessionModel};
 use super::store::unscrambled;
 
@@ -382,18 +381,9 @@ fn session_offset(cluster: ClusterId) -> u64 {
 }
 
 impl Context {
-    /// Checks a job that a node's state machine is about to run, and records it for coverage.
-    pub(super) fn begins_job(&mut self, id: NodeId, seen: &mut Seen, disk: &Disk, job: &Job) {
+    /// Checks a job that a node's state machine is about to run.
+    pub(super) fn begins_job(&mut self, id: NodeId, seen: &mut Seen, job: &Job) {
         self.checks.applies(id, seen, job);
-        let is_session = |entry: &Entry| matches!(entry.payload, Payload::Session(_));
-        match job {
-            Job::Apply { entries, .. } => {
-                self.note(Ingredient::Session, entries.iter().any(is_session));
-            }
-            Job::Snapshot { .. } | Job::Freeze(_) => self.note(Ingredient::Snapshot, true),
-            Job::Restore(_) | Job::RestoreStored(_) => {}
-        }
-        self.note(Ingredient::StateOnDisk, disk.state.is_some());
         while seen
             .learned
             .get(1)

@@ -6,7 +6,6 @@ use biglock::NodeId;
 use biglock::raft::Body;
 
 use super::machine::Machine;
-use super::pairs::Ingredient;
 use super::recording::Cause;
 use super::{Context, Event, NodeEvent, Outcome, Sim, lookahead};
 
@@ -58,8 +57,6 @@ impl Sim {
                     }
                     if machine.node.is_some() {
                         context.recording.received(context.now, &message);
-                        let is_chunk = matches!(message.body.inner(), Body::InstallSnapshot { .. });
-                        context.note(Ingredient::SnapshotTransfer, is_chunk);
                     }
                     machine.receive(context, message);
                 }
@@ -96,7 +93,6 @@ impl Sim {
                     || context.wrong_checks.always_at.contains(&id)
                     || (may_err && context.random.u8(..8) == 0);
                 if let Some(machine) = alive(&mut self.machines, id, boot).filter(|_| ended) {
-                    context.note(Ingredient::WrongProcessCheck, runs);
                     machine.process_ended(context, check);
                 }
             }

@@ -8,7 +8,6 @@ use biglock::{Message, Stored, Time};
 use biglock_spec::invariants::{check_foreign_message, enforce};
 
 use super::network::is_reply;
-use super::pairs::Ingredient;
 use super::{Context, Event};
 
 /// The protocol state of a node with another cluster's data directory. It has no timers or disk
@@ -33,7 +32,6 @@ impl ForeignNode {
             return;
         }
         let raft = &mut self.0;
-        context.note(Ingredient::ForeignFolder, true);
         context.checks.has_foreign_nodes = true;
         let before = raft.clone();
         raft.receive(input(context.now), message.clone());

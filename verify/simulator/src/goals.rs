@@ -5,7 +5,6 @@ use biglock::Position;
 use biglock::node::NodeState;
 use biglock::raft::{GaveUp, Raft, Role};
 
-use super::pairs::Ingredient;
 use super::{Context, Disk};
 
 /// Defines the reachability assertions (*goals*), grouped by the tests that must reach them.
@@ -143,28 +142,9 @@ impl Goals {
 }
 
 impl Context {
-    /// If `occurs` is true, marks `goal` as reached. Some goals also count for pairwise coverage.
+    /// If `occurs` is true, marks `goal` as reached.
     pub(super) fn reaches(&mut self, goal: Reached, occurs: bool) {
-        if !occurs {
-            return;
-        }
-        self.reached.0 |= 1 << goal as u32;
-        let ingredient = match goal {
-            Reached::ApplyPause => Ingredient::ApplyPause,
-            Reached::Backup => Ingredient::Backup,
-            Reached::Confirmation => Ingredient::Confirmation,
-            Reached::EntriesFromDisk => Ingredient::EntriesFromDisk,
-            Reached::ForeignReply | Reached::ForeignRequest => Ingredient::ForeignMessage,
-            Reached::FormerSession => Ingredient::Restore,
-            Reached::HandOver => Ingredient::Transfer,
-            Reached::Lease => Ingredient::Lease,
-            Reached::LongCommand => Ingredient::LongCommand,
-            Reached::Preemption => Ingredient::Preemption,
-            Reached::Read => Ingredient::Read,
-            Reached::Replacement => Ingredient::Replacement,
-            _ => return,
-        };
-        self.note(ingredient, true);
+        self.reached.0 |= u128::from(occurs) << goal as u32;
     }
 
     /// Detects the goal `SnapshotCoversOverwrittenEntries`: the node has just installed a snapshot

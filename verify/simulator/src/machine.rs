@@ -40,7 +40,6 @@ use super::features::Features;
 use super::foreign_node::ForeignNode;
 use super::former_member::FormerMember;
 use super::goals::Reached;
-use super::pairs::Ingredient;
 use super::snapshot_threads::FileWork;
 use super::store::SimulatedStore;
 use super::{Context, Event, NodeEvent, between};
@@ -143,7 +142,7 @@ pub(super) struct Woken {
 /// The range of the scheduling delay before a runnable thread actually runs.
 pub(super) const LAG: Range<Duration> = Duration::ZERO..Duration::from_millis(2);
 
-/// For pairwise coverage, a disk counts as slow if every write takes at least this long.
+/// A disk counts as slow if every write takes at least this long.
 pub(super) const SLOW: Duration = Duration::from_millis(50);
 
 /// The capacity of a node's inbox, in messages. Like a socket buffer, a full inbox drops messages.
@@ -418,10 +417,6 @@ impl Machine {
             context.checks.check_kept_entries(self.id, &self.disk, kept);
         }
         self.plan_storage_jobs(context);
-        context.note(
-            Ingredient::FailedWrite,
-            result.is_err() && self.disk.has_failed(),
-        );
         self.report(context, thread, move |shared, now| {
             shared.finish_write(now, storage, write.id, result);
             let mut work = shared.take_work();
@@ -473,7 +468,6 @@ impl Machine {
         let before = node.shared.digest();
         let awaited = Awaited::of(&node.shared);
         let (end, commit) = (node.shared.raft.log().last(), node.shared.raft.commit());
-        let was_paused = node.shared.raft.pauses_snapshots();
         let was_leader = matches!(node.shared.raft.role(), Role::Leader(_));
         let handed_over = hands_over(&node.shared.raft);
         let result = body(&mut node.shared, self.clock.at(context.now));
@@ -493,14 +487,6 @@ impl Machine {
         awaited.check_wake_ups(&node.shared, woken);
         context.note_state(&node.shared, end, commit);
         context.note_covered_entries(&node.shared.raft, &self.disk, end, commit);
-        let abandons = !was_paused && node.shared.raft.pauses_snapshots();
-        context.note(Ingredient::FullDisk, abandons);
-        if context.occurrences.is_some() && (node.is_writing() || node.files.is_busy()) {
-            let faults = self.disk.faults();
-            context.note(Ingredient::HungDisk, context.now < faults.stalled_until);
-            let is_slow = node.is_writing() && faults.latency.start >= SLOW;
-            context.note(Ingredient::SlowDisks, is_slow);
-        }
         node.woken.election |= woken(WaiterKind::Election);
         node.woken.leader |= woken(WaiterKind::Leader);
         node.woken.disk |= woken(WaiterKind::Disk);
@@ -567,7 +553,7 @@ impl Machine {
                 node.writing = Some(writing);
             }
             (None, Some((applier, job))) => {
-                context.begins_job(self.id, &mut node.seen, &self.disk, &job);
+                context.begins_job(self.id, &mut node.seen, &job);
                 self.run_jobs(context, thread, applier, job);
             }
         }

@@ -5,7 +5,6 @@ use biglock::raft::{Change, ChangeRefused, Payload, Raft, TransferRefused};
 use biglock::{ConfirmError, NodeId, ProposeError, ReadError, Term, Time};
 use bytes::Bytes;
 
-use super::pairs::Ingredient;
 use super::{ClientId, Outcome, Plan, Sim, Ticket};
 use crate::linearizable::History;
 
@@ -40,8 +39,6 @@ impl Sim {
 
     /// Tells this node, as a client would, that the leader is not responding.
     pub fn check_leader(&mut self, id: NodeId) {
-        let asks = self.raft(id).and_then(Raft::process_check_due).is_some();
-        self.context.note(Ingredient::Query, asks);
         self.call(id, |shared, now| shared.check_leader(now));
     }
 

@@ -12,7 +12,6 @@ use biglock::{
     Batch, NodeId, Outside, SnapshotStore, StateMachine, Storage, StorageError, Stored, Term,
 };
 
-use super::pairs::Ingredient;
 use super::store::SimulatedStore;
 use super::{Disk, Event, Sim, linearizable};
 
@@ -65,7 +64,6 @@ impl Sim {
         // client history that has just ended. Requests in flight may still reach the new cluster.
         (context.planned).retain(|_, event| !matches!(event, Event::Answer(..)));
         self.clients.outlive_cluster(context, &state);
-        context.note(Ingredient::Restore, true);
     }
 
     pub(super) fn state_of(&self, snapshot: &Snapshot) -> (KvStore, Option<RegistryAt>) {

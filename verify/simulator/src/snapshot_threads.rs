@@ -17,7 +17,6 @@ use biglock_spec::invariants::enforce;
 use super::features::MAX_UNWRITTEN;
 use super::goals::Reached;
 use super::machine::{Machine, Thread};
-use super::pairs::Ingredient;
 use super::{Context, Event, NodeEvent, between};
 
 /// How often the transfer thread checks that the storage's files still exist, as in a real node.
@@ -273,7 +272,6 @@ impl Machine {
                     .disk
                     .files()
                     .is_some_and(|files| files.is_damaged(last));
-                context.note(Ingredient::DamagedData, is_damaged);
                 if is_damaged {
                     // Corruption must also affect a file that is already open, so force a reopen.
                     node.files.open.remove(&last);
@@ -290,8 +288,6 @@ impl Machine {
             Transfer::Read(wanted) => {
                 let found = try_read_entries(&self.disk, &wanted, wanted.max_payload);
                 context.reaches(Reached::EntriesFromDisk, found.is_ok());
-                let is_damaged = found.is_err() && self.disk.has_failed();
-                context.note(Ingredient::DamagedData, is_damaged);
                 self.report(context, Thread::Transfer, move |shared, now| {
                     shared.finish_read(now, &wanted, found);
                     shared.take_work()

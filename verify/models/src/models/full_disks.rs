@@ -1,5 +1,6 @@
 //! Models of a leader that refuses commands for lack of disk space. It checks a command between two
-//! critical sections, so everything that it decides on can change in between.
+//! critical sections, so everything that it decides on can change in between. A follower that lacks
+//! space drops entries instead.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use biglock::{Message, Outside, ProposeError, SessionRequest};
 
 use crate::harness::{Model, Topic};
 use crate::places;
-use crate::world::{NodeSpec, World, message};
+use crate::world::{NodeSpec, World, at, await_snapshot, command, message};
 
 const ROOM: Model = Model::about(Topic::Commits, &["figure-3-machine", "lock-4"]);
 
@@ -30,6 +31,14 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["refused", "run", "busy", "answered from its session"],
         body: duplicate,
+        ..ROOM
+    },
+    Model {
+        name: "room-reserve",
+        property: "a follower that has used up its reserve neither stores nor acknowledges entries until its next snapshot, and takes them afterwards",
+        threads: 2,
+        goals: &["dropped", "stored"],
+        body: reserve,
         ..ROOM
     },
 ];
@@ -161,5 +170,41 @@ fn duplicate(world: &World) {
         if world.disk(1).log.get(SESSION + 2).is_some_and(is_emptied) {
             world.reached("answered from its session");
         }
+    });
+}
+
+/// The reserve is enough for one of two entries, which race with a snapshot and the check after it.
+fn reserve(world: &World) {
+    let node = world.follower_with_command(NodeSpec::new(1, 3).instant());
+    let check_space = |node: &NodeThreads, outside: &mut Outside| {
+        node.run_section(outside, "check the space", |state, _| {
+            let (left, ceiling) = (0, 0);
+            state.raft.set_room(Room { left, ceiling });
+            state.raft.set_reserve(Some(command(1, "b").size() as u64));
+        });
+    };
+    let compact = move |node: &NodeThreads, outside: &mut Outside| {
+        await_snapshot(node, outside)
+            .expect("it runs")
+            .expect("it fits");
+        check_space(node, outside);
+    };
+    check_space(&node, &mut Outside::claim("start"));
+    let [first, second] = [(2, "b"), (3, "c")]
+        .map(|(prev, name)| world.append((2, 1, 1), at(1, prev), vec![command(1, name)], 2));
+    world.receive(&node, "receiver", [first, second.clone()]);
+    let compacting = node.clone();
+    world.thread("snapshot", move |outside| compact(&compacting, outside));
+    world.finally_with(move |world| {
+        let (outside, disk) = (&mut Outside::claim("receiver"), world.disk(1));
+        let last = disk.log.last().index;
+        assert_eq!(world.acked_index(1, 1), last, "the acknowledged index");
+        world.reached(if last == 4 { "stored" } else { "dropped" });
+        node.receive(outside, second);
+        assert_eq!(
+            world.acked_index(1, 1),
+            4,
+            "the follower drops entries for ever"
+        );
     });
 }

@@ -2,7 +2,7 @@
 
 use biglock_doubles::sweep;
 
-use super::{Test, giving_way, missed_members, run, slow_leader, timeout_ranges};
+use super::{Test, giving_way, missed_members, run, timeout_ranges};
 use crate::chosen_seeds::are_seeds_chosen;
 
 /// Runs a fixed sample of a test's seeds or cases. If `BIGLOCK_FULL_TESTS=1`, `BIGLOCK_SEED` or
@@ -24,8 +24,6 @@ fn sampled(mut test: Test) -> Test {
     test.run = match test.name {
         "giving_way::every_combination_of_hung_parts" => giving_way::check_sample,
         name if name.starts_with("missed_members::") => missed_members::check_sample,
-        "slow_leader::every_combination_of_load_and_event" => slow_leader::check_sample,
-        "slow_leader::only_a_lasting_delay_is_reported" => slow_leader::check_sample_of_reports,
         "timeout_ranges::every_range_elects_a_leader" => timeout_ranges::check_sample,
         _ => test.run,
     };

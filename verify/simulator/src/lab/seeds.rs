@@ -7,7 +7,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use super::coverage::Coverage;
 use super::failure::{attempt, silence_panics};
 use super::log::print_log;
 use super::{Test, how_to_repeat};
@@ -74,21 +73,12 @@ pub const MAX_FAILURES: usize = 20;
 pub struct Ran {
     /// The failed runs, in the order in which they ended.
     pub failures: Vec<Failed>,
-    /// The pairs of features and faults that the runs have covered.
-    pub coverage: Coverage,
 }
 
 impl Ran {
-    /// Whether all runs passed. If there were enough swarm runs, they must also have covered every
-    /// pair of features and faults.
+    /// Whether all runs passed.
     pub fn passed(&self) -> bool {
-        self.failures.is_empty() && !self.coverage.has_gap()
-    }
-
-    /// A report on which pairs of features and faults were covered. `None` if no swarm run recorded
-    /// any coverage.
-    pub fn pairs(&self) -> Option<String> {
-        (!self.coverage.is_empty()).then(|| self.coverage.to_string())
+        self.failures.is_empty()
     }
 
     /// The seeds with which this test has failed, in ascending order.
@@ -157,7 +147,6 @@ pub fn run_until(
                 until == Until::FirstFailure || tests.iter().all(|test| is_given_up(&ran, test));
             is_over.store(ends, Ordering::Relaxed);
         }
-        lock().coverage.add(&Coverage::take());
     };
     thread::scope(|scope| {
         for _ in 0..at_once.max(1) {

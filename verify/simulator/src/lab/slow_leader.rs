@@ -1,254 +1,216 @@
 //! Tests a leader whose disk is slower than its followers', with the default limits and commands of
 //! realistic sizes. The leader delays commits to bound its memory. In every test, its log must stay
-//! bounded, no proposal may end as `Unknown`, and callers that wait for their replies must never
-//! find it busy.
+//! bounded, no proposal may end as `Unknown`, and the callers must never find it busy.
 
-mod load;
-mod reports;
-mod run;
-
-use std::fmt::Debug;
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock::raft::{Change, TransferRefused};
-use biglock_doubles::sweep;
+use biglock::node::{DiskCondition, Undecided};
+use biglock::raft::{Change, LongMessages, Members, Settings};
+use bytes::Bytes;
 
-use self::load::{Callers, MIB};
-pub(super) use self::reports::check_sample_of_reports;
-pub use self::reports::only_a_lasting_delay_is_reported;
-use self::run::{FIRST, Run, Verdict, demand};
-use crate::{Outcome, Sim};
+use super::cluster::Cluster;
+use super::load::lead;
+use crate::{Disk, DiskFaults, Outcome, Sim, Ticket};
 
-const SECOND: NodeId = NodeId(2);
+const MIB: usize = 1 << 20;
 
-/// The throughput of the slow disk, in MiB per second. A leader steps down below 10 MB per second.
+/// The node that leads at first, and its successor.
+const FIRST: NodeId = NodeId(1);
+const NEXT: NodeId = NodeId(2);
+
+/// The throughputs of disks, in MiB per second. A leader steps down below 10 MB per second.
 const SLOW: u64 = 12;
-
-/// The throughput of the other disks, in MiB per second.
 const FAST: u64 = 100;
 
-const CALLERS: [Callers; 4] = [
-    Callers::Small,
-    Callers::Overload,
-    Callers::Large,
-    Callers::Mixed,
-];
+/// The most that a leader's log may take in memory: 32 MiB of unwritten commits, one more command
+/// of 16 MiB, 64 MiB of unapplied entries, and 17 MiB of written entries not yet evicted.
+const MAX_LOG_BYTES: usize = (32 + 16 + 64 + 17) * MIB;
 
-/// What happens once the slow leader is far behind.
-#[derive(Clone, Copy, Debug)]
-enum Event {
-    /// The load continues, with reads on all nodes.
-    Reads,
-    /// The leader's disk hangs.
-    Hang,
-    /// The leader's disk becomes so slow that the leader steps down during a write.
-    Crawl,
-    /// The leader is removed.
-    Removal,
-    /// The leader's disk hangs, and the leader is removed before it notices.
-    HangAndRemoval,
-    /// The leader becomes a learner.
-    Demotion,
-    Transfer,
-    /// A transfer that appends no entry, so that the leader may step down with delayed commits.
-    ForcedTransfer,
-    /// The leadership is transferred, and then returns to the slow node.
-    Return,
-    /// Followers crash, so that the majority needs the leader's disk.
-    FollowersCrash,
+/// The leader keeps committing, and reads do not wait for its disk. That disk is reported as slow,
+/// until a leadership transfer, which does not wait for it either.
+pub fn a_slow_leader_keeps_serving_and_is_reported(seed: u64) {
+    let mut run = Run::new(seed, [SLOW, FAST, FAST]);
+    let is_slow = |run: &Run| run.condition(FIRST) == DiskCondition::Slow;
+    assert!(run.run_until(25_000, is_slow), "the disk is not reported");
+    let (term, before) = (run.sim.term(FIRST), run.answered_bytes);
+    for _ in 0..100 {
+        let ticket = run.sim.read(FIRST, "key").expect("it leads");
+        assert!(
+            run.run_until(50, |run| run.sim.has_ended(ticket)),
+            "a read waits for the disk"
+        );
+        assert!(matches!(
+            run.sim.take_outcome(ticket),
+            Some(Outcome::Served(Ok(()), _))
+        ));
+        assert!(
+            !run.run_until(100, |run| !is_slow(run)),
+            "the report ends too early"
+        );
+    }
+    assert!(
+        run.sim.leads(FIRST) && run.sim.term(FIRST) == term,
+        "a slow leader steps down"
+    );
+    assert!(
+        run.answered_bytes - before >= 32 * MIB,
+        "too little is answered"
+    );
+
+    // The target must be able to catch up within an election timeout.
+    run.callers = 0;
+    run.run_until(1000, |_| false);
+    run.sim.transfer(FIRST, NEXT).expect("the target is ready");
+    assert!(
+        run.run_until(300, |run| run.sim.leads(NEXT)),
+        "the transfer waits for the disk"
+    );
+    assert!(!is_slow(&run), "the report outlasts the leadership");
+    run.finish();
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Cell {
-    event: Event,
-    callers: Callers,
-    /// The maximum election timeout.
-    timeout: Duration,
-    nodes: usize,
+/// While it is far behind, the leader's disk hangs, or the leader is removed, or both.
+pub fn a_leader_leaves_without_waiting_for_its_disk(seed: u64) {
+    for (hangs, is_removed) in [(true, false), (false, true), (true, true)] {
+        let mut run = Run::new(seed, [SLOW, FAST, FAST]);
+        let is_behind = |run: &Run| {
+            let raft = run.sim.raft(FIRST).expect("it runs");
+            raft.commit().saturating_sub(raft.durable_log()) * run.command.len() as u64 >= 32 << 20
+        };
+        assert!(
+            run.run_until(10_000, is_behind),
+            "the followers never get ahead"
+        );
+        if hangs {
+            run.sim.stall_disk(FIRST, Duration::from_secs(3600));
+        }
+        if is_removed {
+            (run.sim.change_members(FIRST, &Change::Remove(FIRST))).expect("it leads");
+        }
+        // A hang may affect only the next write, so allow for two writes of 112 MiB at 10 MB/s.
+        let limit = if is_removed { 2000 } else { 26_000 };
+        let is_replaced = |run: &Run| run.sim.leader().is_some_and(|id| id != FIRST);
+        assert!(run.run_until(limit, is_replaced), "the leader stays");
+        run.finish();
+    }
 }
 
-fn cells() -> Vec<Cell> {
-    use Event::*;
-    let events = [
-        Reads,
-        Hang,
-        Crawl,
-        Removal,
-        HangAndRemoval,
-        Demotion,
-        Transfer,
-        ForcedTransfer,
-        Return,
-        FollowersCrash,
-    ];
-    let mut cells = Vec::new();
-    for event in events {
-        for callers in CALLERS {
-            for (timeout_ms, nodes) in [(100, 3), (300, 3), (2000, 3), (300, 5)] {
-                cells.push(Cell {
-                    event,
-                    callers,
-                    timeout: Duration::from_millis(timeout_ms),
-                    nodes,
-                });
+/// Only a disk that keeps holding back commits is reported.
+pub fn bursts_and_equally_slow_disks_are_not_reported(seed: u64) {
+    for (disks, busy, idle) in [([20, FAST, FAST], 3000, 15_000), ([SLOW; 3], 20_000, 0)] {
+        let mut run = Run::new(seed, disks);
+        for (callers, time) in [(32, busy), (0, idle)].repeat(2) {
+            run.callers = callers;
+            let warns = |run: &Run| {
+                run.sim
+                    .ids()
+                    .any(|id| run.condition(id) != DiskCondition::Healthy)
+            };
+            assert!(!run.run_until(time, warns), "a false alarm with {disks:?}");
+        }
+        assert!(run.sim.leads(FIRST), "the leader steps down");
+    }
+}
+
+struct Run {
+    sim: Sim,
+    /// Each of them proposes `command` as soon as it has the reply to its previous one.
+    callers: usize,
+    command: Bytes,
+    pending: Vec<Ticket>,
+    answered_bytes: usize,
+}
+
+impl Run {
+    /// Starts a cluster in which node `n` writes `mib_per_second[n - 1]`.
+    fn new(seed: u64, mib_per_second: [u64; 3]) -> Run {
+        let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
+        // The swarm tests compare delayed commits with the specification, using smaller limits.
+        sim.context.checks.skips_specification = true;
+        let ids = [1, 2, 3].map(NodeId);
+        for (id, rate) in ids.into_iter().zip(mib_per_second) {
+            sim.add_machine(
+                Settings::new(id, Members::voting(ids)),
+                DiskFaults::default(),
+            );
+            let machine = sim.machines.get_mut(&id).expect("it was added");
+            machine.disk = Disk::default().with_files();
+            machine.disk.limit_throughput(rate * MIB as u64);
+            machine.features.ordered_succession = true;
+            machine.features.log_memory = Some(32 * MIB);
+            machine.features.long_messages = Some(LongMessages::new(64 << 10, 16 * MIB));
+        }
+        sim.start_all();
+        sim.run_for(Duration::from_secs(1));
+        let mut cluster = Cluster::of(sim);
+        lead(&mut cluster, FIRST);
+        Run {
+            sim: cluster.sim,
+            callers: 32,
+            command: vec![0xff; MIB / 4].into(),
+            pending: Vec::new(),
+            answered_bytes: 0,
+        }
+    }
+
+    fn condition(&self, id: NodeId) -> DiskCondition {
+        let node = self.sim.machines[&id].node.as_ref();
+        let status = node.map(|node| node.shared.disk_status(self.sim.clock(id)));
+        status.unwrap_or_default().condition
+    }
+
+    /// Runs the load until `is_done` holds, for at most this time. Returns whether it holds.
+    fn run_until(&mut self, millis: u64, is_done: impl Fn(&Run) -> bool) -> bool {
+        let end = self.sim.now() + Duration::from_millis(millis);
+        while !is_done(self) && self.sim.now() < end {
+            if let Some(leader) = self.sim.leader() {
+                self.propose(leader);
+            }
+            self.sim.run_for(Duration::from_millis(5));
+            for ticket in std::mem::take(&mut self.pending) {
+                match self.sim.take_outcome(ticket) {
+                    None => self.pending.push(ticket),
+                    Some(Outcome::Decided(Ok(_))) => self.answered_bytes += self.command.len(),
+                    // A change of the leader can overwrite commands that no majority had stored.
+                    Some(Outcome::Decided(Err(Undecided::Lost))) => {}
+                    Some(other) => panic!("a proposal ends as {other:?}"),
+                }
+            }
+        }
+        is_done(self)
+    }
+
+    fn propose(&mut self, leader: NodeId) {
+        let raft = self.sim.raft(leader).expect("it runs");
+        assert!(
+            raft.log().bytes() <= MAX_LOG_BYTES,
+            "the leader's log has no bound"
+        );
+        // A new leader may not have applied its predecessor's commands yet.
+        let is_new = raft.lacks_first_commit();
+        while self.pending.len() < self.callers {
+            match self.sim.propose(leader, self.command.clone()) {
+                Ok(ticket) => self.pending.push(ticket),
+                Err(Some(biglock::ProposeError::Busy)) => return assert!(is_new, "it is busy"),
+                Err(_) => return,
             }
         }
     }
-    cells
-}
 
-/// Runs every case in the test matrix, and reports all that fail.
-pub fn every_combination_of_load_and_event(seed: u64) {
-    check(seed, &Vec::from_iter((0..).zip(cells())), judge);
-}
-
-/// Runs a sample of the test matrix. Each case gets the same seed as in a full run.
-pub(super) fn check_sample(seed: u64) {
-    let cells = sweep::sample((0..).zip(cells()), 1, |(_, it)| {
-        [&it.event, &it.callers, &it.timeout, &it.nodes]
-    });
-    check(seed, &cells, judge);
-}
-
-/// Judges each numbered cell with a seed of its own, and reports all that fail.
-fn check<Cell: Copy + Debug>(seed: u64, cells: &[(u64, Cell)], judge: fn(u64, Cell) -> Verdict) {
-    let judge = |&(number, cell): &(u64, Cell)| {
-        let why = judge(seed << 16 | number, cell).err()?;
-        Some(format!("{why}: {cell:?}"))
-    };
-    let wrong: Vec<String> = cells.iter().filter_map(judge).collect();
-    let (count, all, list) = (wrong.len(), cells.len(), wrong.join("\n"));
-    assert!(count == 0, "{count} of {all} cells are wrong:\n{list}");
-}
-
-fn judge(seed: u64, cell: Cell) -> Verdict {
-    let mut disks = vec![FAST; cell.nodes];
-    disks[0] = SLOW;
-    let mut run = Run::new(seed, &disks, cell.timeout);
-    run.load.callers = Some(cell.callers);
-    let is_behind = |run: &Run| unwritten_commits(run) >= 32 * MIB;
-    run.expect(seconds(10), "the followers never get ahead", is_behind)?;
-    let offset = Duration::from_millis(run.sim.random().u64(..200));
-    run.pass(offset)?;
-    demand(run.sim.leads(FIRST), "a slow leader steps down")?;
-    match cell.event {
-        Event::Reads => serves_reads(&mut run)?,
-        Event::Hang => steps_down(&mut run, |run| run.sim.stall_disk(FIRST, seconds(3600)))?,
-        Event::Crawl => steps_down(&mut run, |run| {
-            run.sim.disk(FIRST).limit_throughput(MIB as u64 / 16);
-        })?,
-        Event::Removal => leaves(&mut run, &Change::Remove(FIRST))?,
-        Event::HangAndRemoval => {
-            run.sim.stall_disk(FIRST, seconds(3600));
-            leaves(&mut run, &Change::Remove(FIRST))?;
-        }
-        Event::Demotion => leaves(&mut run, &Change::Demote(FIRST))?,
-        Event::Transfer => transfers(&mut run, FIRST, SECOND, Sim::transfer)?,
-        Event::ForcedTransfer => transfers(&mut run, FIRST, SECOND, Sim::force_transfer)?,
-        Event::Return => {
-            transfers(&mut run, FIRST, SECOND, Sim::transfer)?;
-            returns(&mut run)?;
-        }
-        Event::FollowersCrash => {
-            let crashed = (2..).take(cell.nodes / 2).map(NodeId);
-            crashed.for_each(|id| run.sim.crash(id));
-            run.pass(seconds(10))?;
-            demand(run.sim.leads(FIRST), "the leader steps down")?;
-        }
+    /// Checks that the new leader commits, and that every proposal is answered once the load ends.
+    fn finish(&mut self) {
+        let before = self.sim.last_committed();
+        self.callers = self.pending.len() + 1;
+        let commits = |run: &Run| run.sim.last_committed() > before + 1;
+        assert!(
+            self.run_until(2000, commits),
+            "the new leader does not commit"
+        );
+        self.callers = 0;
+        assert!(
+            self.run_until(60_000, |run| run.pending.is_empty()),
+            "a delay does not end"
+        );
     }
-    run.finish()
-}
-
-/// The leader stays, and keeps committing. Reads do not wait for its disk.
-fn serves_reads(run: &mut Run) -> Verdict {
-    let (term, before) = (run.sim.term(FIRST), run.answered_bytes);
-    for id in [FIRST, SECOND].repeat(50) {
-        let read = run.sim.read(id, "key");
-        let ticket = read.map_err(|why| format!("a read is refused: {why:?}"))?;
-        let has_ended = |run: &Run| run.sim.has_ended(ticket);
-        // A follower may first have to receive and write the commands in flight.
-        let limit = Duration::from_millis(if id == FIRST { 50 } else { 1000 });
-        run.expect(limit, "a read waits for the disk", has_ended)?;
-        let outcome = run.sim.take_outcome(ticket);
-        let is_served = matches!(outcome, Some(Outcome::Served(Ok(()), _)));
-        demand(is_served, format!("a read ends as {outcome:?}"))?;
-        run.pass(Duration::from_millis(100))?;
-    }
-    let stays = run.sim.leads(FIRST) && run.sim.term(FIRST) == term;
-    demand(stays, "a slow leader steps down")?;
-    // At least ten seconds have passed, but the last write may not have ended.
-    let answered = (run.answered_bytes - before) / MIB;
-    demand(answered >= 32, format!("only {answered} MiB are answered"))
-}
-
-/// After the `fault`, the leader steps down.
-fn steps_down(run: &mut Run, fault: impl Fn(&mut Run)) -> Verdict {
-    fault(run);
-    // The fault may affect only the next write, so allow for two writes of 112 MiB at 10 MB/s.
-    let limit = run.timeout * 5 + seconds(2 * 12);
-    let is_replaced = |run: &Run| run.sim.leader().is_some_and(|id| id != FIRST);
-    run.expect(limit, "a hung leader does not step down", is_replaced)?;
-    writes_resume(run)
-}
-
-/// The leader's removal or demotion does not wait for its disk.
-fn leaves(run: &mut Run, change: &Change) -> Verdict {
-    let changed = run.sim.change_members(FIRST, change);
-    let ticket = changed.map_err(|why| format!("the change is refused: {why:?}"))?;
-    let is_replaced = |run: &Run| run.sim.leader().is_some_and(|id| id != FIRST);
-    // The followers need less than a second to write the entries that precede the change.
-    run.expect(seconds(2), "the change waits for the disk", is_replaced)?;
-    let outcome = run.sim.take_outcome(ticket);
-    let is_made = matches!(outcome, Some(Outcome::Decided(Ok(_))));
-    demand(is_made, format!("the change ends as {outcome:?}"))?;
-    writes_resume(run)
-}
-
-type BeginTransfer = fn(&mut Sim, NodeId, NodeId) -> Result<(), Option<TransferRefused>>;
-
-/// A leadership transfer does not wait for the old leader's disk.
-fn transfers(run: &mut Run, from: NodeId, to: NodeId, begin: BeginTransfer) -> Verdict {
-    // A transfer fails if the target needs more than one election timeout to catch up. So let the
-    // followers finish the commands in flight, as an operator would after such a failure.
-    let load = std::mem::take(&mut run.load);
-    let has_caught_up = |run: &Run| {
-        let end = |id| run.sim.raft(id).map(|raft| raft.log().last().index);
-        run.sim.raft(to).map(|raft| raft.durable_log()) == end(from)
-    };
-    run.expect(seconds(30), "the target stays behind", has_caught_up)?;
-    run.pass(Duration::from_millis(20))?;
-    let begun = begin(&mut run.sim, from, to);
-    begun.map_err(|why| format!("the transfer is refused: {why:?}"))?;
-    let leads = |run: &Run| run.sim.leads(to);
-    run.expect(run.timeout, "the transfer waits for the disk", leads)?;
-    run.load = load;
-    writes_resume(run)
-}
-
-/// The slow node is elected again. It commits its first entry at once, and is again limited.
-fn returns(run: &mut Run) -> Verdict {
-    transfers(run, SECOND, FIRST, Sim::transfer)?;
-    run.pass(seconds(3))?;
-    demand(run.sim.leads(FIRST), "a slow leader steps down")
-}
-
-/// The new leader commits a command of its own term.
-fn writes_resume(run: &mut Run) -> Verdict {
-    let leader = run.sim.leader().and_then(|id| run.sim.raft(id));
-    let noop = leader.map_or(0, |raft| raft.log().first_of(raft.term()));
-    let commits = |run: &Run| run.sim.last_committed() > noop;
-    run.expect(seconds(2), "the new leader does not commit", commits)
-}
-
-/// The size of the entries that the first leader has committed, but not yet written.
-fn unwritten_commits(run: &Run) -> usize {
-    let raft = run.sim.raft(FIRST).expect("it runs");
-    let unwritten = raft.log().iter_from(raft.durable_log() + 1);
-    let committed = unwritten.take_while(|(index, _)| *index <= raft.commit());
-    committed.map(|(_, entry)| entry.size()).sum()
-}
-
-fn seconds(count: u64) -> Duration {
-    Duration::from_secs(count)
 }

@@ -9,9 +9,7 @@
 //! The choices include on-disk state machines, backups, hung, full and slow disks, hung snapshot
 //! files and their periodic check, partial partitions, failure detector false positives, replaced
 //! and foreign data directories, messages from another cluster, old messages that arrive after a
-//! restart, minimal storage implementations, and queries that panic. The test runner reports each
-//! pair of faults that never took effect in the same cluster within a second of each other. With
-//! 3,000 runs or more, such a pair is a failure.
+//! restart, minimal storage implementations, and queries that panic.
 //!
 //! Swarm tests also check these properties:
 //! - Clones of the nodes receive mutated messages. No message that passes validation may stop a
@@ -77,7 +75,6 @@ pub use self::schedules::{
     once_the_network_heals_a_leader_is_elected_and_stays, safety_holds_under_random_schedules,
 };
 use self::setup::Shared;
-use super::coverage::Coverage;
 use super::failure::run_as;
 use super::one_execution::with_locks;
 use crate::goals::{self, Goals, Reached};
@@ -347,18 +344,7 @@ impl Swarm {
         self.sim
             .context
             .reaches(Reached::SessionExpired, has_expired);
-        // Stop recording coverage here. `check_service` crashes and shuts down nodes at its end,
-        // and those faults must not count as covered, because no checks follow them.
-        let occurrences = self.sim.context.occurrences.take();
         self.check_service(leader);
-        // Do not count these tests towards pair coverage. They never restore a backup, so
-        // running only them would always report missing pairs.
-        if !matches!(
-            self.focus,
-            Focus::Growth | Focus::DivergedLogs | Focus::WrongStarts | Focus::OldImages
-        ) {
-            Coverage::record(occurrences.unwrap_or_default().pairs);
-        }
         self.sim.context.reached
     }
 

@@ -7,7 +7,7 @@ use crate::command::{Command, Shell};
 /// The languages of fenced blocks that contain commands.
 const SHELLS: [&str; 3] = ["sh", "bash", "shell"];
 
-/// A link target, an inline code span or a shell block, with its position on the page.
+/// A link target or an inline code span, with its position on the page.
 #[derive(Debug)]
 pub struct Mention {
     /// The line on which it begins, from 1.
@@ -27,8 +27,6 @@ pub struct Page {
     pub links: Vec<Mention>,
     /// The inline code spans.
     pub code: Vec<Mention>,
-    /// The text of the page's shell blocks.
-    pub blocks: Vec<Mention>,
     /// The commands in the page's shell blocks. Every inline code span is also parsed as a command.
     pub commands: Vec<Command>,
 }
@@ -72,10 +70,6 @@ impl Page {
                 }
                 Event::End(TagEnd::CodeBlock) if is_shell => {
                     let first = line() + 1;
-                    page.blocks.push(Mention {
-                        line: first,
-                        text: content.clone(),
-                    });
                     match shell.block(first, &content) {
                         Ok(commands) => page.commands.extend(commands),
                         Err(line) => panic!("{path}:{line}: a quote does not end"),

@@ -4,7 +4,6 @@
 mod aliases;
 mod commands;
 mod links;
-mod pasting;
 
 use crate::{Findings, Page, read};
 

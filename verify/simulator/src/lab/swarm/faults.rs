@@ -7,7 +7,6 @@ use super::disks::FOR_EVER;
 use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
 use crate::callers::Call;
 use crate::goals::Reached;
-use crate::pairs::Ingredient;
 use crate::{Event, LinkFaults, Sim, between};
 
 #[derive(Clone, Copy)]
@@ -307,8 +306,6 @@ impl Swarm {
                 kinds.push(kind);
                 let delays = self.up_to(&[1, 30]);
                 let at = self.sim.now() + between(self.sim.random(), &delays);
-                let arrives = self.sim.is_up(id) && self.sim.network().reaches(message.from, id);
-                self.sim.context.note(Ingredient::Replay, arrives);
                 self.sim.context.at(at, Event::Deliver(message));
             }
         }

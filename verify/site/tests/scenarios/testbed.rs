@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use biglock::raft::{Body, Identity, Refusal, StorageId, VoteResult};
+use biglock::raft::{Body, ExpectedIdentity, Identity, Raft, StorageId};
 use biglock::{Config, Message, NodeId, Outside, Stored, Term, Time};
 use biglock_doubles::SharedStorage;
 use biglock_doubles::network::Link;
@@ -90,7 +90,7 @@ pub struct Node {
     /// Datagrams between different clusters are lost.
     cluster: u64,
     state: State,
-    /// The client's datagrams wait in front of it until this time.
+    /// The client's datagrams, other than acks, wait in front of it until this time.
     pub stalls_until: Time,
     /// Its own link, which its replies cross before that of the client.
     pub uplink: Link,
@@ -219,6 +219,7 @@ impl Testbed {
                     beat,
                 },
             );
+            assert_eq!(self.machine(host).raft(Raft::leader), Some(NodeId(leader)));
         }
     }
 
@@ -279,8 +280,16 @@ impl Testbed {
     /// Moves these nodes to their next term, in which they know no leader.
     pub fn end_term(&mut self, hosts: &[u64]) {
         for &host in hosts {
-            let answer = VoteResult::Refused(Refusal::StaleTerm);
-            self.tell(host, NodeId(99), Body::VoteReply { answer });
+            let other = |raft: &Raft| raft.members().ids().find(|id| *id != raft.id());
+            let from = self.machine(host).raft(other).unwrap_or(NodeId(99));
+            let (cluster, folder) = self.machine(host).raft(|it| (it.cluster_id(), it.folder()));
+            // A node ignores this request from anyone but its leader, and sends no reply.
+            let (to, request) = (
+                ExpectedIdentity { cluster, folder },
+                Body::TimeoutNow.into(),
+            );
+            self.tell(host, from, Body::Addressed { to, request });
+            assert_eq!(self.machine(host).raft(Raft::leader), None);
         }
     }
 

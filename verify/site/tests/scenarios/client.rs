@@ -14,6 +14,7 @@ mod near_timeout;
 mod one_node;
 mod outages;
 mod overload;
+mod reaching;
 mod stale_replies;
 mod throughput;
 mod timeouts;

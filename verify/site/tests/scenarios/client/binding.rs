@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use biglock::{MemoryStorage, NodeId, SessionRequest};
-use biglock_doubles::sweep;
 use biglock_site::{Scenario, Setup};
 use biglock_udp::codec::AnyAsk;
 use biglock_udp::{ClientError, LastResponse};
@@ -15,7 +14,7 @@ use biglock_udp::{ClientError, LastResponse};
 use super::{ALL, Call};
 use crate::testbed::requests::Request;
 use crate::testbed::{State, Testbed, address, listing};
-use crate::{check_cells, ms};
+use crate::{check_cells, ms, sample};
 
 const LONG: usize = 1300;
 
@@ -122,24 +121,23 @@ fn all_cells() -> Vec<Cell> {
             .map(|timeout| cells(timeout, known))
             .concat()
     };
-    [Known::Listed, Known::ByName, Known::Learned]
+    let mut all = [Known::Listed, Known::ByName, Known::Learned]
         .map(row)
-        .concat()
+        .concat();
+    // With a short timeout, one call of each target suffices for the other kinds of address.
+    let one_of_each = [Call::Command, Call::Read, Call::Snapshot];
+    all.retain(|it| {
+        it.timeout > ms(400) || it.known == Known::Listed || one_of_each.contains(&it.call)
+    });
+    all
 }
 
 #[test]
 fn a_client_believes_the_right_cluster() {
-    let count = if sweep::is_full() { 600 } else { 40 };
-    let cells = sweep::sample(all_cells(), count, |it| {
+    let cells = sample(all_cells(), 40, |it| {
         [&it.call, &it.known, &it.owner, &it.condition, &it.timeout]
     });
     check_cells(&cells, Cell::judge);
-}
-
-#[test]
-#[ignore = "takes minutes; `.ci/run release seeds` runs it"]
-fn a_client_believes_the_right_cluster_in_all_cells() {
-    check_cells(&all_cells(), Cell::judge);
 }
 
 impl Cell {

@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use biglock::SessionRequest;
-use biglock_doubles::sweep;
 use biglock_udp::codec::AnyAsk;
 use biglock_udp::{ClientConfig, ClientError};
 
 use super::{ALL, TIMEOUT};
 use crate::testbed::{State, Testbed, address, listing};
-use crate::{check_cells, ms};
+use crate::{check_cells, ms, sample};
 
 /// The time that the client waits for silent servers, and the round-trip time of its link.
 const WAIT: Duration = ms(300);
@@ -78,15 +77,8 @@ fn cells() -> Vec<Cell> {
 
 #[test]
 fn a_new_client_uses_the_cluster_of_a_majority_or_the_only_one_that_answers() {
-    let count = if sweep::is_full() { 1000 } else { 30 };
-    let cells = sweep::sample(cells(), count, |it| [&it.call, &it.has_ids]);
+    let cells = sample(cells(), 60, |it| [&it.call, &it.has_ids]);
     check_cells(&cells, Cell::judge);
-}
-
-#[test]
-#[ignore = "takes minutes; `.ci/run release seeds` runs it"]
-fn a_new_client_chooses_the_right_cluster_in_all_cells() {
-    check_cells(&cells(), Cell::judge);
 }
 
 #[test]

@@ -4,13 +4,12 @@
 use std::time::Duration;
 
 use biglock::{NodeId, SessionReply};
-use biglock_doubles::sweep;
 use biglock_site::Datagram;
 use biglock_udp::codec::{self, ClientReply, ClientRequest, Fragment, Outcome, Part};
 use bytes::Bytes;
 
 use crate::testbed::{CLUSTER, Testbed, address, listing};
-use crate::{check_cells, ms};
+use crate::{check_cells, ms, sample};
 
 /// The bytes in each fragment of the injected reply.
 const FRAGMENT: usize = 1500;
@@ -68,7 +67,7 @@ fn a_call_returns_only_its_own_reply() {
     }
     // The control needs a reply that arrives before the true answer begins.
     cells.retain(|cell| cell.addressee != ThisCall || cell.gap.is_zero());
-    let cells = sweep::select(cells, 40, |it| [&it.addressee, &it.fragments, &it.length]);
+    let cells = sample(cells, 40, |it| [&it.addressee, &it.fragments, &it.length]);
     check_cells(&cells, Cell::judge);
 }
 

@@ -5,13 +5,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use biglock::Time;
-use biglock_doubles::sweep;
 use biglock_udp::ClientError;
 
 use super::TIMEOUT;
 use super::callers::{COMMAND, Plan, Record, World};
 use crate::testbed::{State, Testbed, listing};
-use crate::{check_cells, ms};
+use crate::{check_cells, ms, sample};
 
 const MAX_COMMAND: usize = 10_000;
 
@@ -334,7 +333,7 @@ fn cells() -> Vec<Cell> {
 
 #[test]
 fn an_overloaded_client_sends_the_calls_that_it_has_time_for_and_keeps_its_throughput() {
-    let cells = sweep::select(cells(), 1, |it| {
+    let cells = sample(cells(), 3, |it| {
         [&it.load, &it.calls, &it.outage, &it.callers]
     });
     check_cells(&cells, Cell::judge);
@@ -350,4 +349,25 @@ fn a_request_that_overtakes_others_does_not_inflate_the_window() {
         callers: Callers::AllWait,
     };
     cell.judge().unwrap();
+}
+
+/// The node must not hold back the first replies until it has applied the whole backlog.
+#[test]
+fn a_slow_state_machine_answers_its_first_commands_early() {
+    let mut world = World::warm();
+    world.machine(1).may_block = true;
+    // The leader begins once it has all commands, and the followers never do.
+    world.set_work(&[1], ms(400));
+    world.set_work(&[2, 3], 60 * TIMEOUT);
+    let mut calls = Vec::new();
+    for _ in 0..30 {
+        calls.push(world.start(COMMAND.taking(ms(100))));
+        world.run_for(ms(11));
+    }
+    world.expect_answers(&calls[..1]);
+    assert!(
+        world.latency(calls[0]) < ms(1000),
+        "{:?}",
+        world.latency(calls[0])
+    );
 }

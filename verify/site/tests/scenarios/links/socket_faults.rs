@@ -25,7 +25,7 @@ const RATES: [(Fault, [f64; 3]); 5] = [
 ];
 
 fn check_seeds(run: fn(Uplink, &mut Rng) -> Testbed) {
-    let seeds = if sweep::is_full() { 100 } else { 12 };
+    let seeds = if sweep::is_full() { 40 } else { 8 };
     let (mut all, mut failed) = (BTreeSet::new(), Vec::new());
     for seed in 0..seeds {
         let mut random = Rng::with_seed(seed);

@@ -3,11 +3,9 @@
 
 use std::time::Duration;
 
-use biglock_doubles::sweep;
-
 use super::{ALL, TIMEOUT};
 use crate::testbed::{Testbed, listing};
-use crate::{check_cells, ms};
+use crate::{check_cells, ms, sample};
 
 #[derive(Debug)]
 struct Cell {
@@ -31,7 +29,7 @@ fn a_reader_leaves_room_on_the_link_of_its_node() {
             }));
         }
     }
-    let cells = sweep::select(cells, 4, |it| [&it.round_trip, &it.megabits, &it.burst]);
+    let cells = sample(cells, 4, |it| [&it.round_trip, &it.megabits, &it.burst]);
     check_cells(&cells, |cell| {
         // With headers. Even the second takes less than an election timeout at 5 Mbit/s.
         let bytes = if cell.round_trip <= ms(10) {
@@ -59,7 +57,7 @@ fn a_distant_client_gets_a_long_answer() {
             length: megabytes * 1_000_000,
         }));
     }
-    let cells = sweep::select(cells, 1, |it| [&it.round_trip, &it.megabits, &it.length]);
+    let cells = sample(cells, 1, |it| [&it.round_trip, &it.megabits, &it.length]);
     check_cells(&cells, |cell| cell.read().map(drop));
 }
 

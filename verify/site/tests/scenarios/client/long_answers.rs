@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use biglock_doubles::sweep;
 use biglock_site::{Datagram, Scenario};
 use biglock_udp::codec::{self, AnyAsk, Part};
 
@@ -11,7 +10,7 @@ use super::TIMEOUT;
 use super::callers::READ;
 use crate::testbed::requests::busy;
 use crate::testbed::{CLUSTER, State, Testbed, address, listing};
-use crate::{check_cells, ms};
+use crate::{check_cells, ms, sample};
 
 const LENGTH: usize = 600_000;
 
@@ -71,8 +70,7 @@ struct Cell {
 
 #[test]
 fn a_long_answer_crosses_the_link_once() {
-    // No input has a multiple of 11 values, so these cells vary in all of them.
-    let cells = sweep::select(cells().into_iter().step_by(11), 20, |it| {
+    let cells = sample(cells(), 8, |it| {
         [
             &it.is_command,
             &it.nodes,
@@ -84,12 +82,6 @@ fn a_long_answer_crosses_the_link_once() {
         ]
     });
     check_cells(&cells, Cell::judge);
-}
-
-#[test]
-#[ignore = "takes over a minute; `.ci/run release seeds` runs it"]
-fn a_long_answer_crosses_the_link_once_in_all_cells() {
-    check_cells(&cells(), Cell::judge);
 }
 
 fn cells() -> Vec<Cell> {

@@ -6,11 +6,9 @@
 use std::iter::successors;
 use std::time::Duration;
 
-use biglock_doubles::sweep;
-
 use super::{ALL, Call};
 use crate::testbed::{State, Testbed, listing};
-use crate::{check_cells, ms};
+use crate::{check_cells, ms, sample};
 
 /// The size of a fragmented request, in bytes.
 const LARGE: usize = 2000;
@@ -116,7 +114,7 @@ fn judge(cell: &Cell) -> Result<(), String> {
 
 #[test]
 fn a_call_succeeds_after_an_outage() {
-    let cells = sweep::sample(cells(1), if sweep::is_full() { 400 } else { 30 }, |it| {
+    let cells = sample(cells(8), 30, |it| {
         [
             &it.call,
             &it.timeout,
@@ -126,10 +124,4 @@ fn a_call_succeeds_after_an_outage() {
         ]
     });
     check_cells(&cells, judge);
-}
-
-#[test]
-#[ignore = "takes minutes; `.ci/run release seeds` runs it"]
-fn a_call_succeeds_after_an_outage_with_other_jitter() {
-    check_cells(&cells(8), judge);
 }

@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
-use biglock_doubles::sweep;
 use biglock_site::Scenario;
 
 use super::{ALL, TIMEOUT};
 use crate::testbed::requests::busy;
 use crate::testbed::{State, Testbed, listing};
-use crate::{check_cells, ms};
+use crate::{check_cells, ms, sample};
 
 #[derive(Debug)]
 struct Cell {
@@ -54,7 +53,7 @@ fn an_answer_that_needs_much_of_the_timeout_arrives() {
             add([link, 0, 0], percent, [0, 0], 0);
         }
     }
-    let cells = sweep::select(cells, 1, |it| [&it.byte_times, &it.late, &it.earlier_reads]);
+    let cells = sample(cells, 1, |it| [&it.byte_times, &it.late, &it.earlier_reads]);
     check_cells(&cells, Cell::judge);
 }
 
@@ -115,7 +114,7 @@ fn late_answers_leave_time_for_another_node() {
         }
     }
     cells.retain(|(timeout, late, ..)| late < timeout);
-    let cells = sweep::select(cells, 10, |it| [&it.0, &it.1, &it.2, &it.3]);
+    let cells = sample(cells, 10, |it| [&it.0, &it.1, &it.2, &it.3]);
     check_cells(&cells, |&(timeout, late, length, afterwards)| {
         let mut bed = three_nodes(timeout, 0);
         for _ in 0..8 {

@@ -6,11 +6,9 @@
 
 use std::time::Duration;
 
-use biglock_doubles::sweep;
-
 use super::callers::{COMMAND, Plan, READ, World};
 use crate::testbed::{REMOTE, State};
-use crate::{check_cells, ms};
+use crate::{check_cells, ms, runs_whole_tables};
 
 const CALLERS: usize = 32;
 
@@ -39,11 +37,10 @@ fn cells() -> Vec<Cell> {
         }
     }
     // These cells are slow, so the sample has just two. They differ in every dimension.
-    let sample = [cells[3], cells[12]];
-    if sweep::is_full() {
+    if runs_whole_tables() {
         cells
     } else {
-        sample.into()
+        vec![cells[3], cells[12]]
     }
 }
 
@@ -122,7 +119,7 @@ fn the_outage_of_a_shared_client_is_at_most_a_tenth_longer_than_that_of_separate
     let cells = Vec::from_iter(cells().into_iter().flat_map(states));
     check_cells(&cells, |(cell, state)| {
         // The outage depends on the moment within a round trip at which the leader dies.
-        let moments = (0..8u8).step_by(if sweep::is_full() { 1 } else { 4 });
+        let moments = (0..8u8).step_by(if runs_whole_tables() { 1 } else { 4 });
         let [shared, separate] = [CALLERS, 1].map(|callers| {
             let outages = moments
                 .clone()

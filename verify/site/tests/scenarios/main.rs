@@ -9,11 +9,35 @@ mod testbed;
 use std::fmt::Debug;
 use std::time::Duration;
 
+use biglock_doubles::sweep;
+
 const MILLISECOND: Duration = ms(1);
 const SECOND: Duration = ms(1000);
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
+}
+
+/// Whole tables take minutes even with optimisation, so they run only with `--include-ignored`.
+fn runs_whole_tables() -> bool {
+    std::env::args().any(|it| it == "--include-ignored")
+}
+
+/// Picks `count` cells of a table, and more until every value of each dimension occurs. At full
+/// depth it picks eight times as many.
+fn sample<Cell, const N: usize>(
+    cells: impl IntoIterator<Item = Cell>,
+    count: usize,
+    dimensions: sweep::Dimensions<Cell, N>,
+) -> Vec<Cell> {
+    if runs_whole_tables() {
+        return Vec::from_iter(cells);
+    }
+    sweep::sample(
+        cells,
+        count * if sweep::is_full() { 8 } else { 1 },
+        dimensions,
+    )
 }
 
 /// Fails with a list of the cells for which `judge` returns an error.

@@ -4,12 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use biglock_doubles::sweep;
-
 use super::{Cluster, service};
 use crate::testbed::REMOTE;
 use crate::testbed::network::{Batches, FAST, Uplink};
-use crate::{MILLISECOND, SECOND};
+use crate::{MILLISECOND, SECOND, sample};
 
 const BATCHES: [Batches; 5] = [
     Batches::Whole,
@@ -32,7 +30,7 @@ fn check_table(loads: &[Load], run: fn(Uplink, bool, Load) -> Duration) {
             cells.extend(BATCHES.map(|batches| (round_trip, load, batches)));
         }
     }
-    let cells = sweep::select(cells, 1, |(round_trip, load, batches)| {
+    let cells = sample(cells, 1, |(round_trip, load, batches)| {
         [round_trip, load, batches]
     });
     let (mut wrong, mut baselines) = (Vec::new(), BTreeMap::new());

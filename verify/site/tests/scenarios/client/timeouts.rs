@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock_doubles::sweep;
 use biglock_udp::{ClientError, LastResponse};
 
 use super::{ALL, Call, TIMEOUT};
 use crate::testbed::requests::busy;
 use crate::testbed::{State, Testbed, listing};
-use crate::{check_cells, ms};
+use crate::{check_cells, ms, sample};
 
 /// The length of a long message. A slow link takes three timeouts for it.
 const LONG: usize = 120_000;
@@ -36,7 +35,7 @@ enum Cause {
 struct Cell {
     call: Call,
     cause: Cause,
-    /// The state of all nodes after half of the timeout.
+    /// The state of all nodes after a quarter of the timeout.
     later: State,
     nodes: &'static [u64],
     /// Otherwise the client has a session, and has measured the cluster.
@@ -94,7 +93,7 @@ fn a_timeout_says_what_the_client_waited_for() {
         ..cell
     }));
     cells.extend(sparse);
-    let cells = sweep::select(cells, 60, |it| {
+    let cells = sample(cells, 60, |it| {
         [
             &it.call,
             &it.cause,
@@ -186,7 +185,7 @@ impl Cell {
             }
             _ => {}
         }
-        bed.after(timeout / 2, move |bed| bed.set_state(nodes, later));
+        bed.after(timeout / 4, move |bed| bed.set_state(nodes, later));
     }
 
     fn is_true(&self, heard: LastResponse) -> bool {

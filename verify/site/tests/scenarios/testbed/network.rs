@@ -7,10 +7,10 @@ use std::time::Duration;
 use biglock::Time;
 use biglock_doubles::network::Link;
 use biglock_site::Datagram;
-use biglock_udp::codec::SAFE_DATAGRAM;
+use biglock_udp::codec::{Part, SAFE_DATAGRAM, decode_part};
 use fastrand::Rng;
 
-use super::{CLIENT, REMOTE, State, Testbed, address, host_of};
+use super::{CLIENT, CLUSTER, REMOTE, State, Testbed, address, host_of};
 
 /// Other nodes also reach the node of a host at `PRIVATE + host`, and the client does not.
 pub const PRIVATE: u64 = 50;
@@ -32,6 +32,8 @@ pub struct Uplink {
     pub loss: f64,
     pub reordering: f64,
     pub batches: Batches,
+    /// Larger datagrams are lost.
+    pub mtu: usize,
 }
 
 pub const FAST: Uplink = Uplink {
@@ -41,6 +43,7 @@ pub const FAST: Uplink = Uplink {
     loss: 0.0,
     reordering: 0.0,
     batches: Batches::Split,
+    mtu: usize::MAX,
 };
 
 /// What becomes of several datagrams that leave in one call. Their sender sees no error.
@@ -133,7 +136,7 @@ impl Network {
         if self.random.f64() < link.reordering {
             uplink.delay += link.round_trip / 10;
         }
-        batch.retain(|_| self.random.f64() >= link.loss);
+        batch.retain(|it| self.random.f64() >= link.loss && it.bytes.len() + HEADERS <= link.mtu);
         uplink.carry(now, length)
     }
 
@@ -147,6 +150,14 @@ impl Network {
 
 fn size(batch: &[Datagram]) -> usize {
     batch.iter().map(|it| it.bytes.len()).sum()
+}
+
+fn is_ack(datagram: &Datagram) -> bool {
+    let part = decode_part(&datagram.bytes, CLUSTER);
+    matches!(
+        part,
+        Ok(Some((_, _, Part::Receipt(_) | Part::GreetingReply { .. })))
+    )
 }
 
 impl Testbed {
@@ -221,7 +232,7 @@ impl Testbed {
             }
             (Some(sender), None) if sender.state == State::Runs => self.site.deliver(datagram),
             (None, Some(node)) if node.state == State::Killed => self.site.deliver(datagram),
-            (None, Some(node)) if now < node.stalls_until => {
+            (None, Some(node)) if now < node.stalls_until && !is_ack(&datagram) => {
                 self.site.carry(node.stalls_until.since(now), datagram);
             }
             (None, Some(node)) if node.state == State::Runs => self.serve(datagram),

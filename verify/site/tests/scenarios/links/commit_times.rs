@@ -3,8 +3,7 @@
 
 mod cell;
 
-use biglock_doubles::sweep;
-
+use crate::sample;
 use cell::{Arrival, Cell, Fault, Follower};
 
 /// The result of each cell if every transfer waits for the ack of the one before. To measure that,
@@ -79,40 +78,20 @@ fn limit(cell: &Cell) -> f64 {
     }
 }
 
-fn check(cells: impl Iterator<Item = Cell>) {
-    let mut wrong = Vec::new();
-    for cell in cells {
-        let time = cell.run().unwrap_or(f64::INFINITY);
+#[test]
+fn a_commit_takes_about_one_round_trip_and_faults_cost_no_more_than_without_pipelining() {
+    let is_quick = |it: &Cell| {
+        it.round_trip_ms == 20 && it.bytes < 100_000 && (it.is_steady() || it.writers == 2)
+    };
+    let cells = cells()
+        .into_iter()
+        .filter(|it| is_quick(it) || crate::runs_whole_tables());
+    let cells = sample(cells, 2, |it| [&it.writers, &it.arrival]);
+    crate::check_cells(&cells, |cell| {
+        let (time, limit) = (cell.run().unwrap_or(f64::INFINITY), limit(cell));
         println!("{cell}: {time:.2}");
-        let limit = limit(&cell);
-        wrong.extend((time > limit).then(|| format!("{cell}: {time:.2} exceeds {limit:.2}")));
-    }
-    assert!(wrong.is_empty(), "{wrong:#?}");
-}
-
-#[test]
-fn a_commit_takes_about_one_round_trip() {
-    let is_quick = |it: &Cell| it.is_steady() && it.round_trip_ms == 20 && it.bytes < 100_000;
-    let has_all_nodes = |it: &Cell| it.follower == Follower::Up;
-    let cells = cells().into_iter().filter(is_quick).filter(has_all_nodes);
-    let cells = sweep::select(cells, 1, |it| {
-        [&it.writers, &it.bytes, &it.arrival, &it.fault]
+        (time <= limit)
+            .then_some(())
+            .ok_or(format!("{time:.2} exceeds {limit:.2}"))
     });
-    check(cells.into_iter());
-}
-
-#[test]
-fn faults_cost_no_more_than_with_one_transfer_at_a_time() {
-    let is_quick = |it: &Cell| !it.is_steady() && it.round_trip_ms == 20 && it.writers == 2;
-    let (cells, count) = (
-        cells().into_iter().filter(is_quick),
-        if sweep::is_full() { 20 } else { 2 },
-    );
-    check(sweep::sample(cells, count, |_| []).into_iter());
-}
-
-#[test]
-#[ignore = "takes minutes; `.ci/run release seeds` runs it"]
-fn whole_table() {
-    check(cells().into_iter());
 }

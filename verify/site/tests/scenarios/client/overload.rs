@@ -5,13 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use biglock::Time;
-use biglock_doubles::sweep;
 use biglock_site::{Scenario, System, locked};
 use biglock_udp::codec::AnyAsk;
 
 use super::ALL;
 use crate::testbed::{CLIENT, State, Testbed, address, host_of, listing};
-use crate::{check_cells, ms};
+use crate::{check_cells, ms, sample};
 
 /// A client stands for this many. Nodes are as many times slower, so calls take as long as at full size.
 const SCALE: usize = 20;
@@ -149,7 +148,7 @@ fn count(times: &[Time], from: u64, to: u64) -> usize {
 #[test]
 fn many_clients_keep_the_throughput() {
     let cells = [true, false].map(|writes| SITUATIONS.map(|situation| (writes, situation)));
-    let cells = sweep::select(cells.concat(), 1, |it| [&it.0]);
+    let cells = sample(cells.concat(), 1, |it| [&it.0]);
     check_cells(&cells, |&(writes, (name, faults, over))| {
         let cell = |clients| Cell {
             clients: clients / SCALE,

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use biglock_doubles::sweep;
+
 use super::Cluster;
 use crate::testbed::REMOTE;
 use crate::testbed::network::{FAST, Uplink};
@@ -136,4 +138,27 @@ fn the_queue_stays_short_during_a_long_transfer() {
     cluster.propose(1 << 20);
     catch_up(&mut cluster, &[1, 2], 1 << 20);
     assert!(cluster.bed.network.longest_wait < 150 * MILLISECOND);
+}
+
+#[test]
+fn the_largest_command_survives_loss_and_reordering_without_an_election() {
+    let mut cluster = Cluster::new(Uplink {
+        loss: 0.05,
+        reordering: 0.02,
+        ..FAST
+    });
+    cluster.propose(if sweep::is_full() { 16 << 20 } else { 1 << 20 });
+    cluster.run_until(Cluster::has_caught_up);
+}
+
+#[test]
+fn large_datagrams_survive_a_smaller_path_mtu() {
+    let mut cluster = Cluster::of(3, FAST, |it| it.max_datagram = 8900);
+    for mtu in [9000, 1400, 65_535, 1280] {
+        cluster.bed.network.link.mtu = mtu;
+        for length in [1300, 5000, 100_000] {
+            cluster.propose(length);
+            cluster.run_until(Cluster::has_caught_up);
+        }
+    }
 }
