@@ -22,6 +22,7 @@ mod keys;
 mod largest_values;
 mod log_lines;
 mod lost_leader;
+mod measure_elections;
 mod members;
 mod metrics;
 mod missed_move;

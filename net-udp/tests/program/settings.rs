@@ -214,7 +214,14 @@ fn flags_override_the_file() {
 fn help_fits_the_terminal_and_names_units() {
     assert!(run(&["--version"]).stdout.starts_with("biglock 0"));
     for command in [
-        "node", "get", "members", "transfer", "snapshot", "status", "demo",
+        "node",
+        "get",
+        "members",
+        "transfer",
+        "measure-elections",
+        "snapshot",
+        "status",
+        "demo",
     ] {
         let help = run(&[command, "--help"]);
         help.succeeded();

@@ -5,6 +5,7 @@ mod backup;
 mod cluster;
 mod keys;
 mod list;
+mod measure_elections;
 mod members;
 mod snapshot;
 mod transfer;
@@ -30,6 +31,7 @@ pub enum Command {
     List(list::List),
     Members(members::Members),
     Transfer(transfer::Transfer),
+    MeasureElections(measure_elections::MeasureElections),
     Snapshot(snapshot::Snapshot),
     Backup(backup::Backup),
 }
@@ -47,6 +49,7 @@ pub fn run(command: &Command) -> anyhow::Result<ExitCode> {
         Command::List(args) => list::list(args),
         Command::Members(args) => members::members(args),
         Command::Transfer(args) => transfer::transfer(args),
+        Command::MeasureElections(args) => measure_elections::run(args),
         Command::Snapshot(args) => snapshot::snapshot(args),
         Command::Backup(args) => backup::backup(args),
     };
@@ -95,6 +98,7 @@ impl Command {
             Command::List(args) => &args.cluster,
             Command::Members(args) => &args.cluster,
             Command::Transfer(args) => &args.cluster,
+            Command::MeasureElections(args) => &args.cluster,
             Command::Snapshot(args) => &args.cluster,
             Command::Backup(args) => &args.cluster,
         }
