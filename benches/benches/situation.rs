@@ -7,12 +7,14 @@ use std::process::ExitCode;
 use biglock_benches::failover::child::run_node;
 use biglock_benches::has_flag;
 use biglock_benches::situation::{self, arguments::Arguments};
+use biglock_benches::support::hosts::gain_namespaces;
 use clap::Parser;
 
 fn main() -> ExitCode {
     if run_node() || has_flag("--list") {
         return ExitCode::SUCCESS;
     }
+    gain_namespaces();
     let scratch = env!("CARGO_TARGET_TMPDIR").as_ref();
     match situation::run(&Arguments::parse(), scratch, &mut io::stderr()) {
         Ok(results) => {

@@ -3,6 +3,7 @@
 
 pub mod disk;
 pub mod filter;
+pub mod hosts;
 pub mod load;
 pub mod nodes;
 pub(crate) mod pauses;

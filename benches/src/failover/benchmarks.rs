@@ -13,7 +13,6 @@ use super::rounds::{Round, Rounds};
 use super::scenario::{Failure, Measured, Scenario, System, Timeouts};
 use crate::support::filter;
 use crate::support::nodes::Store;
-use crate::support::processes::check_signals;
 use crate::support::results::save_if_measured;
 
 /// The default number of failovers per benchmark. `--sample-size` overrides it.
@@ -31,8 +30,8 @@ pub struct OutageRow {
 /// The rows of the table of client outages.
 pub const OUTAGES: [OutageRow; 5] = [
     OutageRow::new(Failure::Killed, 3),
+    OutageRow::new(Failure::Dead, 3),
     OutageRow::new(Failure::Silent, 3),
-    OutageRow::new(Failure::Silent, 5),
     OutageRow::new(Failure::Terminated, 3),
     OutageRow::new(Failure::Removed, 3),
 ];
@@ -137,9 +136,6 @@ fn run(
     time: fn(Round) -> Duration,
     scratch: &Path,
 ) {
-    if let Err(why) = check_signals() {
-        return eprintln!("{target} is left out: {why}");
-    }
     let defaults = Criterion::default()
         .sample_size(ROUNDS)
         .warm_up_time(Duration::from_nanos(1))
@@ -151,6 +147,10 @@ fn run(
     group.measurement_time(Duration::from_micros(1));
     let mut measured: Vec<Measured> = Vec::new();
     for (name, scenario) in scenarios {
+        if let Err(why) = scenario.failure.check() {
+            eprintln!("{target}/{name} is left out: {why}");
+            continue;
+        }
         let mut running = None;
         group.bench_function(name, |bencher| {
             let rounds = running.get_or_insert_with(|| or_panic(Rounds::start(&scenario, scratch)));

@@ -1,4 +1,4 @@
-//! An etcd cluster on loopback, with a client designed to give etcd its shortest possible outage.
+//! An etcd cluster, with a client designed to give etcd its shortest possible outage.
 //!
 //! The client writes through a node that will survive the next failure. During a failover it
 //! retries every 10 ms, and still accepts replies to earlier attempts. It retries this fast only
@@ -21,6 +21,7 @@ use ureq::Agent;
 use super::cluster::{Cluster, Write};
 use super::history::{Election, Leader, survivors};
 use super::scenario::Scenario;
+use crate::support::hosts::Hosts;
 use crate::support::nodes::node_folder;
 use crate::support::processes::spawn;
 use crate::support::stopwatch::{now, pause};
@@ -68,6 +69,7 @@ pub fn node_command(
 pub(super) struct Etcd {
     program: PathBuf,
     scenario: Scenario,
+    hosts: Hosts,
     /// Each node listens for other nodes at its address in `peers`, and for clients at its address
     /// in `servers`.
     peers: Vec<SocketAddr>,
@@ -87,18 +89,20 @@ impl Etcd {
     pub(super) fn start(
         program: &Path,
         scenario: &Scenario,
+        hosts: Hosts,
         folder: TempDir,
     ) -> Result<Etcd, String> {
         let ports = Ports::reserve(2 * scenario.nodes).map_err(|why| why.to_string())?;
-        let mut peers = ports.addresses().to_vec();
+        let (peers, servers) = ports.addresses().split_at(scenario.nodes);
         let http = Agent::config_builder()
             .proxy(None)
             .timeout_global(Some(REQUEST_TIMEOUT));
         let mut etcd = Etcd {
             program: program.into(),
             scenario: scenario.clone(),
-            servers: peers.split_off(scenario.nodes),
-            peers,
+            servers: hosts.addresses(servers),
+            peers: hosts.addresses(peers),
+            hosts,
             processes: Vec::new(),
             follower: Arc::default(),
             is_failing_over: Arc::default(),
@@ -124,7 +128,8 @@ impl Etcd {
             .arg("--initial-election-tick-advance=false")
             .stdout(Stdio::null())
             .stderr(log);
-        Process::start(&mut command).map_err(|why| why.to_string())
+        let started = self.hosts.visit(node, || Process::start(&mut command));
+        started.map_err(|why| why.to_string())
     }
 
     fn log(&self, node: usize) -> PathBuf {

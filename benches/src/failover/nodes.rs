@@ -17,6 +17,7 @@ use super::cluster::{Cluster, Write};
 use super::history::{Election, Event, History, Leader, survivors};
 use super::relay::{Relay, Route};
 use super::scenario::{Network, Scenario, System};
+use crate::support::hosts::Hosts;
 use crate::support::nodes::node_folder;
 use crate::support::processes::{self, child_command};
 use crate::support::stopwatch::{Moment, now, pause};
@@ -28,6 +29,7 @@ pub(super) struct Nodes {
     scenario: Scenario,
     /// A random cluster ID, which distinguishes this cluster from those of other benchmarks.
     cluster: u64,
+    hosts: Hosts,
     routes: Vec<Route>,
     processes: Vec<Process>,
     relay: Option<Relay>,
@@ -40,19 +42,24 @@ pub(super) struct Nodes {
 
 impl Nodes {
     /// Starts the nodes, with their files in `folder`.
-    pub(super) fn start(scenario: &Scenario, folder: TempDir) -> Result<Nodes, String> {
+    pub(super) fn start(
+        scenario: &Scenario,
+        hosts: Hosts,
+        folder: TempDir,
+    ) -> Result<Nodes, String> {
         let is_relayed = scenario.network != Network::default();
         let ports = Ports::reserve(2 * scenario.nodes).map_err(|why| why.to_string())?;
-        let route = |pair: &[SocketAddr]| Route {
-            listen: pair[0],
-            public: pair[usize::from(is_relayed)],
+        let route = |(node, pair): (usize, &[SocketAddr])| Route {
+            listen: hosts.address(node, pair[0]),
+            public: hosts.address(node, pair[usize::from(is_relayed)]),
         };
-        let routes: Vec<Route> = ports.addresses().chunks(2).map(route).collect();
+        let routes: Vec<Route> = ports.addresses().chunks(2).enumerate().map(route).collect();
         let relay = is_relayed.then(|| Relay::start(scenario.network, routes.clone()));
         let (sender, reports) = channel();
         let mut nodes = Nodes {
             scenario: scenario.clone(),
             cluster: fastrand::u32(1..).into(),
+            hosts,
             routes,
             processes: Vec::new(),
             relay,
@@ -84,12 +91,14 @@ impl Nodes {
         };
         let sender = self.sender.clone();
         let port = self.relay.as_ref().map(|relay| relay.open(node));
-        processes::start(command, move |event| {
+        let on_event = move |event| {
             // Move the `port` guard into this closure, which is dropped when the node's process
             // exits. Dropping the guard makes the relay close the node's public port.
             let _ = &port;
             let _ = sender.send((node, event, now()));
-        })
+        };
+        self.hosts
+            .visit(node, || processes::start(command, on_event))
     }
 
     fn addresses(&self) -> BTreeMap<NodeId, SocketAddr> {

@@ -13,8 +13,9 @@ use super::history::Leader;
 use super::nodes::Nodes;
 use super::scenario::{Failure, Samples, Scenario, System, Workload};
 use super::writer::{Acknowledged, Writers};
+use crate::support::hosts::Hosts;
 use crate::support::pauses::Pauses;
-use crate::support::processes::{check_signals, end_children_on_signal};
+use crate::support::processes::end_children_on_signal;
 use crate::support::reservoir;
 use crate::support::results::{add, nanos};
 use crate::support::stopwatch::{Moment, now, pause};
@@ -67,18 +68,23 @@ pub struct Rounds {
 }
 
 impl Rounds {
-    /// Starts the cluster, with its files in a new directory under `scratch`.
+    /// Starts the cluster, with its files in a new directory under `scratch`. For
+    /// [`Failure::Dead`], the calling thread moves to a new network namespace.
     ///
     /// # Errors
-    /// If the platform is not Unix, a node does not start, or the cluster fails to elect a leader
-    /// or to acknowledge a write.
+    /// If the system cannot cause the failure, a node does not start, or the cluster fails to elect
+    /// a leader or to acknowledge a write.
     pub fn start(scenario: &Scenario, scratch: &Path) -> Result<Rounds, String> {
-        check_signals()?;
+        scenario.failure.check()?;
         end_children_on_signal();
         let folder = TempDir::new_in(scratch).map_err(|why| format!("no data directory: {why}"))?;
+        let hosts = match scenario.failure {
+            Failure::Dead => Hosts::of_namespaces(scenario.nodes).map_err(|why| why.to_string())?,
+            _ => Hosts::Loopback,
+        };
         let mut cluster: Box<dyn Cluster> = match &scenario.system {
-            System::Etcd(program) => Box::new(Etcd::start(program, scenario, folder)?),
-            _ => Box::new(Nodes::start(scenario, folder)?),
+            System::Etcd(program) => Box::new(Etcd::start(program, scenario, hosts, folder)?),
+            _ => Box::new(Nodes::start(scenario, hosts, folder)?),
         };
         let first = await_leader(&mut *cluster, scenario, None)?;
         let mut rounds = Rounds {
@@ -154,6 +160,7 @@ impl Rounds {
         let failed = now();
         match self.scenario.failure {
             Failure::Killed => self.signal(leader, Signal::KILL)?,
+            Failure::Dead => Hosts::connect(leader.node, false)?,
             Failure::Silent => self.signal(leader, Signal::STOP)?,
             Failure::Terminated => self.signal(leader, Signal::TERM)?,
             Failure::Removed => self.cluster.set_member(leader.node, false)?,
@@ -163,6 +170,11 @@ impl Rounds {
         self.counted = now();
         match self.scenario.failure {
             Failure::Killed | Failure::Terminated => self.cluster.restart(leader.node)?,
+            Failure::Dead => {
+                // A machine that returned sooner would make the failure detectors back off.
+                pause(Duration::from_millis(3 * self.scenario.timeouts.min));
+                Hosts::connect(leader.node, true)?;
+            }
             Failure::Silent => self.signal(leader, Signal::CONT)?,
             Failure::Removed => self.cluster.set_member(leader.node, true)?,
         }

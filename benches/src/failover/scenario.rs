@@ -7,7 +7,9 @@ use std::time::Duration;
 use biglock::Config;
 use serde::{Deserialize, Serialize};
 
+use crate::support::hosts::check_namespaces;
 use crate::support::nodes::Store;
+use crate::support::processes::check_signals;
 use crate::support::reservoir::Totals;
 
 /// What happens to the leader.
@@ -16,7 +18,9 @@ use crate::support::reservoir::Totals;
 pub enum Failure {
     /// Its process is killed (SIGKILL), and its host rejects datagrams
     Killed,
-    /// It stops responding (SIGSTOP), as if its host or its network had failed
+    /// Its machine dies: the node runs in a network namespace, which is cut off
+    Dead,
+    /// Its process is stopped (SIGSTOP), and its machine keeps running
     Silent,
     /// It shuts down (SIGTERM)
     Terminated,
@@ -24,10 +28,23 @@ pub enum Failure {
     Removed,
 }
 
+impl Failure {
+    /// Checks that this system can cause the failure.
+    pub(crate) fn check(self) -> Result<(), String> {
+        check_signals()?;
+        if self == Failure::Dead {
+            check_namespaces()
+        } else {
+            Ok(())
+        }
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Failure::Killed => "killed",
+            Failure::Dead => "dead",
             Failure::Silent => "silent",
             Failure::Terminated => "terminated",
             Failure::Removed => "removed",

@@ -16,7 +16,7 @@ pub(super) const CONDITIONS: &str =
     "  Durable processes, heartbeat 30 ms, election timeouts 150-300 ms, Biglock's default client.";
 
 pub(super) fn outage_table() -> Table {
-    Table::new("the leader", 30)
+    Table::new("at the leader", 30)
         .numbers(["samples", "mean", "p99", "longest"], 8)
         .numbers(["etcd: count"], 12)
         .numbers(["mean", "longest"], 8)
@@ -24,10 +24,11 @@ pub(super) fn outage_table() -> Table {
 
 pub(super) fn outage_label(row: &OutageRow) -> String {
     let failure = match row.failure {
-        Failure::Killed => "is killed",
-        Failure::Silent => "falls silent",
-        Failure::Terminated => "gets SIGTERM",
-        Failure::Removed => "is removed",
+        Failure::Killed => "process is killed",
+        Failure::Dead => "machine dies",
+        Failure::Silent => "process is stopped",
+        Failure::Terminated => "process gets SIGTERM",
+        Failure::Removed => "node is removed",
     };
     format!("{failure}, {} nodes", row.nodes)
 }

@@ -23,6 +23,7 @@ pub use rows::{COMMITS, ELECTIONS, Kind, Row, Section};
 use crate::exit_status;
 use crate::failover::etcd;
 use crate::report::targets::{self, CARGO_CRITERION, Target};
+use crate::support::hosts::gain_namespaces;
 
 /// The command-line arguments that the overview table supports. With any other argument, criterion
 /// runs directly instead. Cargo itself always passes `--bench`.
@@ -36,6 +37,7 @@ pub fn main(scratch: &Path) -> ExitCode {
     // which accepts only one connection. The table starts a process for each row, so the second row
     // would hang.
     if prints_table(&arguments) && std::env::var_os(CARGO_CRITERION).is_none() {
+        gain_namespaces();
         let mut measure = measure::Measurement::start(scratch, &arguments);
         let (out, etcd) = (&mut io::stdout().lock(), etcd::find());
         let failed = print(out, etcd.as_deref(), &mut measure);

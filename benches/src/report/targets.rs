@@ -5,6 +5,7 @@ use std::process::Command;
 
 use super::summary;
 use crate::support::disk::memory_note;
+use crate::support::hosts::gain_namespaces;
 use crate::support::load::{Load, Ticks};
 use crate::support::stopwatch::now;
 use crate::{commit, election, failover, measures};
@@ -19,7 +20,7 @@ pub enum Target {
     Elections,
     /// The outages of a client, compared with etcd.
     Outage,
-    /// Failovers after a leader falls silent.
+    /// Failovers after a leader's process is stopped.
     Failover,
     /// Failovers after a leader is killed.
     KilledLeader,
@@ -42,6 +43,9 @@ impl Target {
 pub fn run(targets: &[Target], scratch: &Path) {
     if failover::child::run_node() {
         return;
+    }
+    if targets.contains(&Target::Outage) {
+        gain_namespaces();
     }
     let (begin, ticks) = (now(), Ticks::now());
     for target in targets {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use biglock::raft::MAX_MEMBERS;
 
+use crate::failover::etcd;
 use crate::failover::scenario::{Failure, Network, Scenario, System, Timeouts, Workload};
 
 /// The longest time that a flag accepts, in milliseconds.
@@ -72,6 +73,9 @@ pub struct Arguments {
     /// Run the nodes with this `biglock` binary, for example from another release
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
+    /// Measure the `etcd` in the PATH instead, with the same failure and timeouts
+    #[arg(long, conflicts_with_all = ["program", "sync_ms", "bytes", "pre_vote", "ordered_succession"])]
+    etcd: bool,
     /// The directory for situation.svg and situation.json [default: tmp in the target directory]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
@@ -120,6 +124,13 @@ impl Arguments {
             },
             ..Scenario::new(self.failure, nodes)
         };
+        if scenario.network != Network::default() && (self.etcd || self.failure == Failure::Dead) {
+            return Err(
+                "--etcd and --failure dead need TCP, which the simulated network does not \
+                 carry: omit the round trip, the jitter and the loss"
+                    .into(),
+            );
+        }
         scenario
             .config(0)
             .validate()
@@ -172,6 +183,10 @@ impl Arguments {
     }
 
     fn system(&self) -> Result<System, String> {
+        if self.etcd {
+            let program = etcd::find().ok_or("--etcd finds no `etcd` in the PATH: install it")?;
+            return Ok(System::Etcd(program));
+        }
         let Some(program) = self.program.as_deref().map(as_typed) else {
             return Ok(System::Linked);
         };

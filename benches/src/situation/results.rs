@@ -154,7 +154,7 @@ impl Results {
                 "bytes": self.workload.bytes,
                 "busy": self.busy,
                 "program": match &scenario.system {
-                    System::Program(program) => Some(program.display().to_string()),
+                    System::Program(program) | System::Etcd(program) => Some(program.display().to_string()),
                     _ => None,
                 },
             },

@@ -10,6 +10,7 @@ use biglock_benches::failover::history::{Election, Event, History, Leader};
 use biglock_benches::failover::relay::{Relay, Route};
 use biglock_benches::failover::rounds::Rounds;
 use biglock_benches::failover::scenario::{Failure, Network, Scenario};
+use biglock_benches::support::hosts::check_namespaces;
 use biglock_benches::support::stopwatch::Moment;
 
 use crate::scratch;
@@ -63,6 +64,16 @@ fn a_terminated_leader_is_replaced_and_returns() {
 #[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
 fn a_removed_leader_is_replaced_and_returns() {
     replaces_two_leaders(Failure::Removed);
+}
+
+#[test]
+#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
+fn a_dead_machine_is_replaced_and_returns_if_there_are_namespaces() {
+    let start = || Rounds::start(&Scenario::new(Failure::Dead, 3), scratch());
+    match check_namespaces() {
+        Ok(()) => replaces_two_leaders(Failure::Dead),
+        Err(why) => assert_eq!(start().err(), Some(why)),
+    }
 }
 
 #[test]

@@ -115,12 +115,12 @@ fn the_table_lists_elections_then_outages_then_commits() {
 fn an_outage_row_shows_both_biglock_and_etcd() {
     let page = table(Ok(FIGURES), Some(Ok(())));
     assert_eq!(
-        words(&page, "silent, 5"),
-        "falls silent, 5 nodes 3 30.0 - 60.0 2 700.0 1300.0"
+        words(&page, "machine dies"),
+        "machine dies, 3 nodes 3 30.0 - 60.0 2 700.0 1300.0"
     );
     assert_eq!(
         words(&page, "removed"),
-        "is removed, 3 nodes 3 30.0 - 60.0 0 - -"
+        "node is removed, 3 nodes 3 30.0 - 60.0 0 - -"
     );
 }
 
@@ -134,7 +134,7 @@ fn the_table_does_not_depend_on_etcd() {
         let page = table(Ok(FIGURES), etcd);
         assert_eq!(
             words(&page, "killed"),
-            "is killed, 3 nodes 3 30.0 - 60.0 0 - -"
+            "process is killed, 3 nodes 3 30.0 - 60.0 0 - -"
         );
         assert!(page.contains(note), "{page}");
     }

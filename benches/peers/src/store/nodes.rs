@@ -4,19 +4,19 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use biglock_benches::support::hosts::Hosts;
 use biglock_benches::support::nodes::node_folder;
 use biglock_launcher::{Ports, Process};
 use tempfile::TempDir;
 
 use super::Result;
-use super::network::Network;
 use super::shares::in_own_session;
 
 pub(super) const COUNT: usize = crate::NODES as usize;
 
 /// The environment that all measured clusters run in.
 pub(super) struct Site<'a> {
-    pub(super) network: Network,
+    pub(super) network: Hosts,
     pub(super) scratch: &'a Path,
     /// Whether each node gets its own [share](super::shares) of CPU time.
     pub(super) has_shares: bool,
@@ -50,7 +50,7 @@ impl Nodes {
                 command = in_own_session(&command);
             }
             command.stdout(Stdio::null()).stderr(File::create(&log)?);
-            let process = site.network.start(node, &mut command)?;
+            let process = site.network.visit(node, || Process::start(&mut command))?;
             nodes.processes.push((process, log));
         }
         Ok(nodes)

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use biglock_benches::support::hosts::Hosts;
 use biglock_benches::support::table::{Table, number, ratio};
 
 use super::figures::Figures;
-use super::network::Network;
 use super::rows::Row;
 use super::turn::Store;
 use super::{Result, program};
@@ -43,7 +43,7 @@ pub(super) fn shares(check: &Result<()>) {
 
 pub(super) fn heading(
     stores: &[Store],
-    network: &Network,
+    network: &Hosts,
     turns: usize,
     time: Duration,
 ) -> Result<()> {

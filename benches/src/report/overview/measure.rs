@@ -17,7 +17,7 @@ use crate::failover::scenario::{Measured, Samples, Scenario, System};
 use crate::has_flag;
 use crate::support::disk::memory_note;
 use crate::support::load::{Load, Ticks};
-use crate::support::processes::{check_signals, end_children_on_signal};
+use crate::support::processes::end_children_on_signal;
 use crate::support::results::{Commits, Elections, load, save};
 use crate::support::stopwatch::now;
 
@@ -86,7 +86,7 @@ impl Measurement {
 
 impl Source for Measurement {
     fn outages(&mut self, scenario: &Scenario) -> Result<Samples, String> {
-        check_signals()?;
+        scenario.failure.check()?;
         let is_etcd = matches!(scenario.system, System::Etcd(_));
         let rounds = if is_etcd { ETCD_ROUNDS } else { ROUNDS };
         // Criterion rejects `--sample-size` together with `--quick`.

@@ -10,6 +10,7 @@ use crate::failover::scenario::{Samples, Scenario};
 use crate::report::failovers::{
     CONDITIONS, OUTAGE_TITLE, outage_cells, outage_label, outage_table,
 };
+use crate::support::hosts::NO_NAMESPACES;
 use crate::support::load::Load;
 use crate::support::plausibility::{Bound, no_ratio};
 use crate::support::processes::check_signals;
@@ -203,9 +204,9 @@ fn outages(
                     "{}",
                     table.note(&label, &format!("not measured: {why}"))
                 )?;
-                // Outages cannot be measured without Unix signals. On such a platform, a missing
-                // row does not count as a failure.
-                failed += usize::from(check_signals().is_ok());
+                // Outages cannot be measured without Unix signals, nor a dead machine without
+                // namespaces. On such a platform, a missing row does not count as a failure.
+                failed += usize::from(check_signals().is_ok() && !why.starts_with(NO_NAMESPACES));
                 continue;
             }
         };
