@@ -13,7 +13,7 @@ use biglock_udp::internals::{
 use biglock_udp::{UdpConfig, UdpTransport};
 use fastrand::Rng;
 
-use crate::probes::{ClosedPorts, Seeded};
+use crate::probes::{Probes, Seeded};
 
 /// The datagrams of one call, and the other host.
 pub type Parcel = (SocketAddr, Vec<Vec<u8>>);
@@ -121,7 +121,7 @@ impl Host {
     /// A transport for the node behind `inbox`. Its reader answers each question with as many
     /// bytes as its digits say.
     pub fn new(config: UdpConfig, inbox: Inbox, clock: Clock, seed: u64) -> Host {
-        let (udp, socket) = Host::bind(config, clock, ClosedPorts::default(), seed);
+        let (udp, socket) = Host::bind(config, clock, Probes::default(), seed);
         let length = |digits: &[u8]| str::from_utf8(digits).unwrap().parse().unwrap();
         let udp = udp.with_reader(move |digits| vec![7; length(digits)].into());
         Host::start(udp, socket, inbox)
@@ -130,14 +130,15 @@ impl Host {
     pub(crate) fn bind(
         config: UdpConfig,
         clock: Clock,
-        closed: ClosedPorts,
+        probes: Probes,
         seed: u64,
     ) -> (UdpTransport, Arc<Socket>) {
         let socket = Arc::new(Socket {
             receive_buffer: config.receive_buffer,
             ..Socket::new(config.offload)
         });
-        let system = Arc::new(Seeded(Mutex::new(Rng::with_seed(seed)), closed));
+        let random = Mutex::new(Rng::with_seed(seed));
+        let system = Arc::new(Seeded(random, probes, config.listen));
         let udp = UdpTransport::over(config, socket.clone(), system, clock);
         (udp.unwrap(), socket)
     }

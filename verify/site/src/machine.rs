@@ -14,7 +14,7 @@ use biglock_udp::UdpConfig;
 
 use crate::host::{Host, Parcel};
 use crate::locked;
-use crate::probes::ClosedPorts;
+use crate::probes::Probes;
 
 /// A node that runs this many loop iterations without time passing is considered stuck.
 const MAX_TURNS: usize = 2000;
@@ -49,6 +49,8 @@ pub enum State {
     Killed,
     /// It runs no thread, and its datagrams are lost without a report.
     Silent,
+    /// The process is stopped, but its kernel queues datagrams and accepts connections.
+    Paused,
 }
 
 /// A host with one node.
@@ -89,13 +91,13 @@ impl Observer<NodeState> for Watch {
 impl Machine {
     pub(crate) fn start(
         mut setup: Setup,
-        closed: ClosedPorts,
+        probes: Probes,
         seed: u64,
     ) -> Result<Machine, StartError> {
         let (clock, watch) = (setup.node.clock.clone(), Arc::<Watch>::default());
         // A client with the same seed must not draw the same ID for its process.
         let mut random = fastrand::Rng::with_seed(!seed);
-        let (udp, socket) = Host::bind(setup.udp, clock.clone(), closed, random.u64(..));
+        let (udp, socket) = Host::bind(setup.udp, clock.clone(), probes, random.u64(..));
         let udp = udp.with_reader(setup.reader);
         let transport = (setup.hooks)(HookedTransport::new(udp.clone()));
         setup.node.seed = Some(seed);

@@ -10,7 +10,7 @@ use biglock_doubles::network::VirtualNetwork;
 
 use crate::host::Parcel;
 use crate::machine::{Machine, Setup, State};
-use crate::probes::ClosedPorts;
+use crate::probes::Probes;
 use crate::tasks::Tasks;
 use crate::{System, locked};
 
@@ -38,7 +38,7 @@ pub struct Site {
     pub system: System,
     events: VirtualNetwork<Event>,
     tasks: Tasks,
-    closed_ports: ClosedPorts,
+    probes: Probes,
 }
 
 impl Site {
@@ -50,7 +50,7 @@ impl Site {
             system: System::new(events.clock(), seed),
             events,
             tasks: Tasks::default(),
-            closed_ports: ClosedPorts::default(),
+            probes: Probes::default(),
         }
     }
 
@@ -72,8 +72,7 @@ impl Site {
     pub fn start(&mut self, mut setup: Setup, seed: u64) -> Result<&mut Machine, StartError> {
         let address = setup.udp.listen;
         setup.node.clock = self.clock();
-        let machine = Machine::start(setup, self.closed_ports.clone(), seed)?;
-        locked(&self.closed_ports).remove(&address);
+        let machine = Machine::start(setup, self.probes.clone(), seed)?;
         Ok(self
             .machines
             .entry(address)
@@ -84,7 +83,6 @@ impl Site {
     /// Stops the machine at this address, or lets a silent one continue.
     pub fn set_state(&mut self, address: SocketAddr, state: State) {
         self.machines.get_mut(&address).expect("a machine").state = state;
-        locked(&self.closed_ports).extend((state == State::Killed).then_some(address));
     }
 
     /// Calls [`set_state`](Site::set_state) after this time.
@@ -98,10 +96,16 @@ impl Site {
     }
 
     /// Passes a datagram to its receiver. If its port is closed, a client that sent it is told so.
-    pub fn deliver(&mut self, Datagram { from, to, bytes }: Datagram) {
+    pub fn deliver(&mut self, datagram: Datagram) {
+        if datagram.is_probe() {
+            return locked(&self.probes).deliver(datagram, &mut self.machines);
+        }
+        let Datagram { from, to, bytes } = datagram;
         let (now, parcel) = (self.now(), (from, vec![bytes]));
         match self.machines.get_mut(&to) {
-            Some(machine) if machine.state == State::Runs => machine.arrive(now, parcel),
+            Some(machine) if matches!(machine.state, State::Runs | State::Paused) => {
+                machine.arrive(now, parcel)
+            }
             Some(machine) if machine.state == State::Killed => {
                 self.system.report_closed_port(from, to);
             }
@@ -115,6 +119,9 @@ impl Site {
     /// # Errors
     /// If nothing is due now, returns when something is.
     fn work(&mut self) -> Result<Vec<(SocketAddr, Parcel)>, Time> {
+        if let Some(probe) = locked(&self.probes).sent.pop_front() {
+            return Ok(vec![probe]);
+        }
         let (now, mut due) = (self.now(), Time::NEVER);
         for (&from, machine) in &mut self.machines {
             if machine.state == State::Runs && machine.due <= now {

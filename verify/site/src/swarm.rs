@@ -22,7 +22,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use biglock::{Config, NodeId, Time};
+use biglock::{Config, LeaderLoss, NodeId, Outside, Time};
 use biglock_doubles::EagerStorage;
 use biglock_doubles::disk::FakeDisk;
 use biglock_udp::codec::SAFE_DATAGRAM;
@@ -67,6 +67,7 @@ pub enum Goal {
     CertainRefusal,
     RefusalInDoubt,
     NodeReplaced,
+    SilentMachineReplaced,
     SnapshotsKeepFailing,
 }
 
@@ -208,9 +209,23 @@ impl Run {
             }
             let ends = self.faults.iter().map(|it| it.end);
             self.pass_until(ends.fold(next.min(end), Time::min), |_| false);
+            self.look_for_fast_failover();
             self.end_faults(self.site.now());
         }
         self.end_faults(Time::NEVER);
+    }
+
+    fn look_for_fast_failover(&mut self) {
+        let leaders = self.site.machines.values_mut().filter(|it| it.leads());
+        let statuses = leaders.map(|it| it.node().status(&mut Outside::caller()));
+        for lost in Vec::from_iter(statuses.filter_map(|it| it.details.lost_leader)) {
+            if lost.why == LeaderLoss::MachineSilent {
+                self.caller
+                    .audit()
+                    .goals
+                    .insert(Goal::SilentMachineReplaced);
+            }
+        }
     }
 
     /// Like [`Scenario::run`], but fails as soon as a node has exited.

@@ -1,4 +1,4 @@
-//! Speeds up failover by detecting that the leader's process has exited.
+//! Speeds up failover by detecting that the leader's process has exited, or its machine is gone.
 //!
 //! When a process exits, its host rejects datagrams sent to its port, which a transport can detect.
 //! So a follower that misses a heartbeat asks the transport to *probe* the leader, instead of
@@ -16,6 +16,11 @@
 //! the follower stops probing for the rest of the term. To discover unreliable probes before they
 //! can do harm, the follower sends one test probe while heartbeats are still arriving.
 //!
+//! A transport can also report that the leader's *machine* answers no probe. The cause may be a
+//! queue or a broken link, so the pre-vote then waits until all other voters agree, but no longer
+//! than this node would have waited without the report. The transport handles false alarms of this
+//! kind itself, so they do not stop the probes.
+//!
 //! The veto has a cost when leases are enabled. A leader that crashed and restarted at once refuses
 //! all pre-votes for a while, which the followers take for a veto. This delays the election by up
 //! to two heartbeat intervals.
@@ -32,6 +37,12 @@ use crate::{NodeId, Raft, Refusal, StepContext, Term, VoteResult};
 /// many clients report that they cannot reach it.
 const MAX_CHECKS_PER_INTERVAL: u32 = 8;
 
+/// The default number of heartbeat intervals in the minimum election timeout.
+const INTERVALS_PER_TIMEOUT: u32 = 5;
+
+/// Healthy virtual machines stall for almost this long now and then.
+const MIN_PATIENCE: Duration = Duration::from_millis(20);
+
 /// A request to the transport's failure detector: has the given node's process exited?
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ProcessCheck {
@@ -41,6 +52,29 @@ pub struct ProcessCheck {
     term: Term,
     /// When the follower had last heard from the leader at the time of this probe.
     last_contact: Time,
+    /// The least time for which the leader's machine must be silent before it is reported.
+    #[doc(hidden)]
+    pub patience: Duration,
+    is_unanswered: bool,
+}
+
+#[doc(hidden)]
+impl ProcessCheck {
+    /// A silence of this length causes an election even without a report.
+    pub fn timeout(&self) -> Duration {
+        self.patience.saturating_mul(INTERVALS_PER_TIMEOUT)
+    }
+
+    /// Turns this check into a report that the leader's machine answers no probe.
+    pub fn unanswered(mut self) -> ProcessCheck {
+        self.is_unanswered = true;
+        self
+    }
+
+    /// Whether this is a report about a silent machine, rather than about an exited process.
+    pub fn is_unanswered(&self) -> bool {
+        self.is_unanswered
+    }
 }
 
 /// A follower's state for detecting that its leader's process has exited.
@@ -66,6 +100,9 @@ pub(super) struct FailureDetector {
     had_false_alarm: bool,
     /// Whether this node currently believes that the leader's process has exited.
     has_ended: bool,
+    /// If the latest report that was believed is about a silent machine, the election deadline that
+    /// this node had before.
+    usual_deadline: Option<Time>,
     /// The pre-vote requests that this node refused because the leader seemed alive. They are
     /// answered again if the leader turns out to be dead.
     refused: BTreeMap<NodeId, PreVote>,
@@ -97,17 +134,9 @@ struct Veto {
     leader: NodeId,
     /// When the pre-vote began.
     began: Time,
-}
-
-impl Veto {
-    /// The deadline after which the pre-vote ignores objections from the leader that was reported
-    /// dead. Two heartbeat intervals are enough for a working leader to send a heartbeat.
-    ///
-    /// The deadline is needed because the old leader may have restarted. It then no longer leads,
-    /// but can keep refusing pre-votes in order to honour a lease.
-    fn latest_end(self, interval: Duration) -> Time {
-        self.began + interval.saturating_mul(2)
-    }
+    /// When the pre-vote stops waiting. This deadline is needed because the old leader may have
+    /// restarted. It then no longer leads, but can keep refusing pre-votes to honour a lease.
+    latest_end: Time,
 }
 
 impl FailureDetector {
@@ -234,12 +263,14 @@ impl Raft {
     /// process has exited, report that with [`process_ended`](Raft::process_ended).
     pub fn check_process(&mut self, at: StepContext) -> Option<ProcessCheck> {
         self.process_check_due().filter(|&due| due <= at.now)?;
-        let heartbeat = self.settings.heartbeat;
+        let (heartbeat, min) = (self.settings.heartbeat, self.settings.election_timeout_min);
         self.ext.detector.record_check(at.now, heartbeat);
         Some(ProcessCheck {
             node: self.leader()?,
             term: self.term(),
             last_contact: self.last_contact?,
+            patience: heartbeat.max(min / INTERVALS_PER_TIMEOUT).max(MIN_PATIENCE),
+            is_unanswered: false,
         })
     }
 
@@ -257,7 +288,9 @@ impl Raft {
         // Record the crash report before the check below discards it as outdated. A busy leader
         // nearly always sends a message while a probe is running, so under load this node would
         // otherwise never notice that its probes raise false alarms.
-        self.ext.detector.reported = Some(at.now);
+        if !check.is_unanswered {
+            self.ext.detector.reported = Some(at.now);
+        }
         if self.last_contact != Some(check.last_contact) {
             return false;
         }
@@ -265,6 +298,7 @@ impl Raft {
         if !self.ext.detector.record_end(at.now, heartbeat) {
             return false;
         }
+        self.ext.detector.usual_deadline = check.is_unanswered.then_some(self.deadline);
         // All followers detect the crash at about the same time, and would split the vote if they
         // all campaigned now. So they take turns, one heartbeat interval apart. With leader leases,
         // the turns start only after their promise not to campaign has expired.
@@ -281,6 +315,11 @@ impl Raft {
     /// Whether this node believes that its leader's process has exited.
     pub fn leader_has_ended(&self) -> bool {
         self.ext.detector.has_ended
+    }
+
+    /// Whether the latest report that this node believed is about a silent machine.
+    pub fn leader_was_silent(&self) -> bool {
+        self.ext.detector.usual_deadline.is_some()
     }
 
     /// Tells the failure detector that the leader is alive, because a message from it has arrived.
@@ -300,39 +339,53 @@ impl Raft {
         let detector = &mut self.ext.detector;
         let has_ended = std::mem::take(&mut detector.has_ended);
         let leader = leader.filter(|_| has_ended);
-        detector.veto = leader.map(|leader| Veto { leader, began: now });
-        let latest_end = |veto: Veto| veto.latest_end(self.settings.heartbeat);
-        self.parameters.pre_vote_held_until = detector.veto.map(latest_end);
+        // Two heartbeat intervals are enough for a working leader to send a heartbeat.
+        let soon = now + self.settings.heartbeat.saturating_mul(2);
+        detector.veto = leader.map(|leader| Veto {
+            leader,
+            began: now,
+            latest_end: detector.usual_deadline.unwrap_or(soon),
+        });
+        self.parameters.pre_vote_held_until = detector.veto.map(|veto| veto.latest_end);
     }
 
     /// Called after a pre-vote reply was counted. Updates how long the pre-vote waits for the
     /// leader that was reported dead:
     ///
     /// - If that leader has refused the pre-vote, waits long enough for its next heartbeat.
+    /// - If its machine is merely silent, waits as long as another voter may still hear it.
     /// - If another voter replied, gives the leader one more round-trip time to answer.
     pub(super) fn await_veto(&mut self, now: Time, from: NodeId) {
         if let Some(veto) = self.ext.detector.veto
             && let Some(tally) = self.role.tally()
-            && let Some(ends) = &mut self.parameters.pre_vote_held_until
+            && let Some(ends) = self.parameters.pre_vote_held_until
         {
-            *ends = if tally.refused.get(&veto.leader) == Some(&Refusal::LeaderAlive) {
-                veto.latest_end(self.settings.heartbeat)
+            let objects = tally.refused.get(&veto.leader) == Some(&Refusal::LeaderAlive);
+            let may_hear = |id| id != veto.leader && tally.awaits(id);
+            let is_disputed = self.leader_was_silent() && self.members().voters().any(may_hear);
+            let ends = if objects || is_disputed {
+                veto.latest_end
             } else if from == veto.leader {
                 // The old leader replied without objecting, so it no longer leads, for example
                 // after a restart. Stop waiting.
                 now
             } else {
-                Time::min(*ends, now + now.since(veto.began))
+                ends.min(now + now.since(veto.began))
             };
+            self.parameters.pre_vote_held_until = Some(ends);
             self.expire_hold(now);
-            self.forget_expired_veto();
+            self.forget_expired_veto(now);
         }
     }
 
     /// Clears the veto state once the pre-vote has stopped waiting for the old leader to object.
-    pub(super) fn forget_expired_veto(&mut self) {
-        if self.parameters.pre_vote_held_until.is_none() {
-            self.ext.detector.veto = None;
+    pub(super) fn forget_expired_veto(&mut self, now: Time) {
+        if self.parameters.pre_vote_held_until.is_none()
+            && self.ext.detector.veto.take().is_some()
+            && self.leader_was_silent()
+        {
+            // Voters that have not noticed the silence are about to time out.
+            self.restart_slot(now);
         }
     }
 

@@ -167,6 +167,11 @@ impl Raft {
         }
     }
 
+    /// Makes this node's first pre-vote after losing the leader retry as if it had just begun.
+    pub(super) fn restart_slot(&mut self, now: Time) {
+        self.ext.succession.slot_began = self.ext.succession.slot_began.map(|_| now);
+    }
+
     /// Records that this node took part in the election of `candidate`. Called when the node votes,
     /// and when its own pre-vote request is granted too late to count.
     ///

@@ -101,7 +101,7 @@ impl Tally {
 
     /// Whether to repeat the request to this voter: it has not answered, or it refused only because
     /// it was in contact with a leader.
-    fn awaits(&self, voter: NodeId) -> bool {
+    pub(crate) fn awaits(&self, voter: NodeId) -> bool {
         !self.granted.contains(&voter) && !self.has_refused(voter)
     }
 }

@@ -116,6 +116,7 @@ impl Receiver {
             if let Some(own) = own {
                 state.reply_addresses.record(from, own);
             }
+            state.quiet_leader.take_if(|leader| *leader == from);
             let now = state.now();
             also(state, now);
             let is_sender = |(id, _)| state.addresses.current(id) == Some(from);

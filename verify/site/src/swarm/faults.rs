@@ -20,14 +20,17 @@ pub(super) enum Kind {
     OneWay,
     Kill,
     PowerFailure,
+    /// A pause of the process, or of the whole machine.
     Pause,
+    /// Drops the TCP probes of some hosts, and their answers.
+    Firewall,
     Replacement,
     Operation,
     Reconnection,
 }
 
 impl Kind {
-    pub(super) const ALL: [Kind; 11] = {
+    pub(super) const ALL: [Kind; 12] = {
         use Kind::*;
         [
             Loss,
@@ -38,6 +41,7 @@ impl Kind {
             Kill,
             PowerFailure,
             Pause,
+            Firewall,
             Replacement,
             Operation,
             Reconnection,
@@ -83,6 +87,7 @@ impl Run {
         match kind {
             Kind::Kill | Kind::PowerFailure | Kind::Pause if !runs => return,
             Kind::Kill => self.site.set_state(address(node), State::Killed),
+            Kind::Pause if random.bool() => self.site.set_state(address(node), State::Paused),
             Kind::PowerFailure | Kind::Pause => self.site.set_state(address(node), State::Silent),
             Kind::Replacement => self.replace(node, nodes.len() as u64),
             Kind::Operation => self.caller.fork().spawn(move |it| it.operate(node)),
@@ -138,6 +143,7 @@ impl Run {
             match fault.kind {
                 Kind::Partition if from != to => return,
                 Kind::OneWay if from && !to => return,
+                Kind::Firewall if from && datagram.is_tcp() => return,
                 Kind::Loss if is_hit => return,
                 Kind::Delay if is_hit => time += below(random, fault.delay),
                 Kind::Duplicates if is_hit => {
