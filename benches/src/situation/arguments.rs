@@ -74,7 +74,8 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
     /// Measure the `etcd` in the PATH instead, with the same failure and timeouts
-    #[arg(long, conflicts_with_all = ["program", "sync_ms", "bytes", "pre_vote", "ordered_succession"])]
+    #[arg(long, conflicts_with_all = ["program", "sync_ms", "bytes"])]
+    #[arg(conflicts_with_all = ["pre_vote", "ordered_succession"])]
     etcd: bool,
     /// The directory for situation.svg and situation.json [default: tmp in the target directory]
     #[arg(long, value_name = "DIR")]

@@ -154,7 +154,7 @@ impl Results {
                 "bytes": self.workload.bytes,
                 "busy": self.busy,
                 "program": match &scenario.system {
-                    System::Program(program) | System::Etcd(program) => Some(program.display().to_string()),
+                    System::Program(it) | System::Etcd(it) => Some(it.display().to_string()),
                     _ => None,
                 },
             },
