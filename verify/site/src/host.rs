@@ -13,7 +13,7 @@ use biglock_udp::internals::{
 use biglock_udp::{UdpConfig, UdpTransport};
 use fastrand::Rng;
 
-use crate::probes::{ClosedPorts, Seeded};
+use crate::probes::{Probes, Seeded};
 
 /// The datagrams of one call, and the other host.
 pub(crate) type Parcel = (SocketAddr, Vec<Vec<u8>>);
@@ -120,14 +120,15 @@ impl Host {
     pub(crate) fn bind(
         config: UdpConfig,
         clock: Clock,
-        closed: ClosedPorts,
+        probes: Probes,
         seed: u64,
     ) -> (UdpTransport, Arc<Socket>) {
         let socket = Arc::new(Socket {
             receive_buffer: config.receive_buffer,
             ..Socket::new(config.offload)
         });
-        let system = Arc::new(Seeded(Mutex::new(Rng::with_seed(seed)), closed));
+        let random = Mutex::new(Rng::with_seed(seed));
+        let system = Arc::new(Seeded(random, probes, config.listen));
         let udp = UdpTransport::over(config, socket.clone(), system, clock);
         (udp.unwrap(), socket)
     }

@@ -2,6 +2,7 @@
 //! [`biglock_site`]. Most are tables, which run all combinations of a rule's inputs.
 
 mod client;
+mod dead_machine;
 mod leadership_transfer;
 mod links;
 mod testbed;
