@@ -67,6 +67,22 @@ impl Entry {
     pub fn size(&self) -> usize {
         Entry::OVERHEAD + self.payload.size()
     }
+
+    /// The commands in `entries` that are so large that an encoding should not copy them.
+    #[doc(hidden)]
+    pub fn large_commands(entries: &[Entry]) -> Vec<Bytes> {
+        let large = entries
+            .iter()
+            .filter(|it| it.payload.command_len() >= 32 << 10);
+        let commands = large.filter_map(|entry| match &entry.payload {
+            Payload::Command(command) => Some(command),
+            Payload::Session(call) if let SessionRequest::Call { command, .. } = &**call => {
+                Some(command)
+            }
+            _ => None,
+        });
+        commands.cloned().collect()
+    }
 }
 
 impl Payload {

@@ -12,11 +12,16 @@
 //! salt. The salt keeps recovery from mistaking a stale disk block, or a record embedded in a
 //! user's command, for a record of this segment.
 
+use std::borrow::Cow;
 use std::io::{self, Read};
 use std::ops::Range;
 
 use biglock_base::codec;
+use bytes::Bytes;
 use serde::Serialize;
+
+use super::segment::PAGE;
+use crate::disk::files::File;
 
 /// The length of a record without its payload.
 pub(crate) const HEADER: usize = 24;
@@ -51,17 +56,59 @@ impl Header {
     }
 }
 
-/// Appends a record to `buffer`. The payload is encoded in place.
-pub(crate) fn append(buffer: &mut Vec<u8>, salt: u32, number: u64, payload: &impl Serialize) {
-    let start = buffer.len();
-    buffer.resize(start + HEADER, 0);
-    codec::append(buffer, payload);
-    let (header, payload) = buffer[start..].split_at_mut(HEADER);
-    header[..8].copy_from_slice(&number.to_be_bytes());
-    header[8..16].copy_from_slice(&(payload.len() as u64).to_be_bytes());
-    header[16..20].copy_from_slice(&checksum_of(salt, payload).to_be_bytes());
-    let checksum = checksum_of(salt, &header[..20]);
-    header[20..].copy_from_slice(&checksum.to_be_bytes());
+/// An encoded record, which shares large commands with the log in memory.
+pub(crate) struct Record {
+    pub(crate) head: Vec<u8>,
+    /// The parts from the first shared command on.
+    pub(crate) rest: Vec<Bytes>,
+}
+
+impl Record {
+    /// Encodes a record without copying `shared`, which are commands of `payload` in their order.
+    pub(crate) fn new(
+        salt: u32,
+        number: u64,
+        payload: &impl Serialize,
+        shared: &[Bytes],
+    ) -> Record {
+        let mut head = vec![0; HEADER];
+        let rest = codec::append_sharing(&mut head, payload, shared);
+        let mut record = Record { head, rest };
+        let length = record.len() - HEADER as u64;
+        let (header, beginning) = record.head.split_at_mut(HEADER);
+        let add = |checksum, part: &Bytes| checksum_of(checksum, part);
+        let checksum = record.rest.iter().fold(checksum_of(salt, beginning), add);
+        header[..8].copy_from_slice(&number.to_be_bytes());
+        header[8..16].copy_from_slice(&length.to_be_bytes());
+        header[16..20].copy_from_slice(&checksum.to_be_bytes());
+        let checksum = checksum_of(salt, &header[..20]);
+        header[20..].copy_from_slice(&checksum.to_be_bytes());
+        record
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        (self.head.len() + self.rest.iter().map(Bytes::len).sum::<usize>()) as u64
+    }
+
+    /// Writes the record at `offset`. Every write but the last ends at a page boundary, because
+    /// recovery would take a partly written sector for [corruption](super::tail).
+    pub(crate) fn write_at(&self, file: &mut dyn File, mut offset: u64) -> io::Result<()> {
+        let mut pending = Cow::from(&self.head);
+        for part in &self.rest {
+            let start = offset + pending.len() as u64;
+            let missing = (start.next_multiple_of(PAGE) - start) as usize;
+            let (filling, rest) = part.split_at(missing.min(part.len()));
+            let (pages, tail) = rest.as_chunks::<{ PAGE as usize }>();
+            pending.to_mut().extend(filling);
+            if !pages.is_empty() {
+                file.write_at(offset, &std::mem::take(&mut pending))?;
+                file.write_all(pages.as_flattened())?;
+                offset = start + (part.len() - tail.len()) as u64;
+            }
+            pending.to_mut().extend(tail);
+        }
+        file.write_at(offset, &pending)
+    }
 }
 
 /// Reads the next record. Returns `None` if there is no complete record.

@@ -48,7 +48,7 @@ impl DiskStorage {
     fn write_unfinished(&mut self, number: u64, change: &Change) -> io::Result<(Segment, u64)> {
         let (mut next, offset) = with_room(&self.shared, || {
             let mut next = Segment::begin(&*self.shared.folder, None, &self.state)?;
-            let offset = next.put(&next.encode(number, change))?;
+            let offset = next.put(&next.encode(number, change), false)?;
             Ok((next, offset))
         })?;
         next.sync()?;

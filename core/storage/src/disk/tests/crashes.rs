@@ -4,7 +4,7 @@ use serde::ser::{Serialize, SerializeTuple, Serializer};
 
 use super::fake_disk::State;
 use super::*;
-use crate::disk::log::record;
+use crate::disk::log::record::{self, Record};
 
 /// Different states that a crash can leave, each with a name for the error message.
 pub(crate) fn crashes(state: &State, random: &mut fastrand::Rng) -> Vec<(String, State)> {
@@ -114,6 +114,19 @@ fn after_a_crash_a_write_is_complete_or_absent() {
     );
 }
 
+/// Such a record takes several writes, of which a crash may keep any.
+#[test]
+fn after_a_crash_a_write_of_large_commands_is_complete_or_absent() {
+    let sizes = [40_000, 5, 32 << 10, 33_333, 9];
+    let mixed = || Vec::from_iter(sizes.into_iter().flat_map(|size| entries(1, 1, size)));
+    let (life, mut all) = (
+        [1, 6].map(|at| vote(1).with_log(at, mixed())),
+        Outcomes::default(),
+    );
+    crash_during(life.into(), 0, ONE, &mut all);
+    assert!(all.absent > 20 && all.complete > 2, "{all:?}");
+}
+
 /// What the files contained before never counts, whatever reaches the disk.
 #[test]
 fn after_a_crash_no_overwritten_file_counts() {
@@ -140,12 +153,10 @@ fn an_old_record_in_the_place_of_the_next_one_does_not_count() {
     let (prelude, mut records) = written.split_at(16);
     let mut used = [&prelude[..12], &SALT.to_be_bytes()].concat();
     while let Some((header, payload)) = record::read(&mut records, salt).unwrap() {
-        let mut record = Vec::new();
-        record::append(&mut record, SALT, header.number, &Raw(payload));
-        used.extend(record);
+        used.extend(Record::new(SALT, header.number, &Raw(payload), &[]).head);
     }
     let next = storage.segment.first + 2;
-    record::append(&mut used, SALT + 2, next, &[9_u8; 32]);
+    used.extend(Record::new(SALT + 2, next, &[9_u8; 32], &[]).head);
     disk.put(&name, &used);
 
     let mut again = open(&FakeDisk::new(disk.state())).unwrap();

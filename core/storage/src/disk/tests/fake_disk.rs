@@ -38,6 +38,10 @@ impl Folder for FakeDisk {
         disk::Folder::is_in_place(self)
     }
 
+    fn free_space(&self) -> Option<u64> {
+        disk::Folder::free_space(self)
+    }
+
     fn random(&self) -> io::Result<u64> {
         disk::Folder::random(self)
     }

@@ -38,6 +38,24 @@ fn last_index_after_a_crash(disk: &FakeDisk) -> u64 {
 }
 
 #[test]
+fn large_commands_skip_preallocation_only_on_an_ample_disk_and_leave_room_for_votes() {
+    for (room, zeros) in [
+        (2 << 30, 4 << 10..=8 << 10),
+        (500 << 20, 60 << 10..=1 << 20),
+    ] {
+        let (disk, mut storage) = lived(ONE, 2);
+        disk.limit(Some(room));
+        for _ in 0..2 {
+            storage.write(&outside(), long_entry()).unwrap();
+        }
+        assert!(zeros.contains(&(storage.segment.length - storage.segment.end)));
+        disk.limit(Some(0));
+        (2..30).for_each(|term| storage.write(&outside(), vote(term)).unwrap());
+        assert_eq!(last_index_after_a_crash(&disk), 2);
+    }
+}
+
+#[test]
 fn the_log_takes_the_room_of_a_snapshot_that_is_being_written() {
     let (disk, mut storage) = lived(ONE, 2);
     let (store, before) = (storage.snapshot_store().unwrap(), disk.names().unwrap());

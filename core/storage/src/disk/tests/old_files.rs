@@ -6,7 +6,7 @@ use std::io::Read;
 use biglock_base::codec;
 
 use super::*;
-use crate::disk::log::record;
+use crate::disk::log::record::{self, Record};
 use crate::disk::log::state::{Change, State};
 use crate::disk::space::old_files::retire;
 
@@ -22,10 +22,10 @@ fn a_segment_in_a_used_file_opens_and_continues() {
     while let Some((header, payload)) = record::read(&mut records, salt).unwrap() {
         if header.number == 0 {
             let state: State = codec::decode(&payload).unwrap();
-            record::append(&mut used, salt | 1, 0, &state);
+            used.extend(Record::new(salt | 1, 0, &state, &[]).head);
         } else {
             let change: Change = codec::decode(&payload).unwrap();
-            record::append(&mut used, salt | 1, header.number, &change);
+            used.extend(Record::new(salt | 1, header.number, &change, &[]).head);
         }
     }
     used.extend(&former[16..]);
