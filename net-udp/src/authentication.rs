@@ -3,8 +3,8 @@
 //! `docs/formats.md` specifies the envelope, and explains why no nonce repeats.
 //!
 //! To send, call [`Tickets::outgoing`] and then [`seal`]. To receive, call [`open`],
-//! [`Tickets::incoming`] and then [`finish`](tickets::Admission::finish). The steps are separate so
-//! that only the `Tickets` calls need the transport's lock, and the cipher runs outside it.
+//! [`Tickets::admit`] and then [`finish`](envelope::Opened::finish). The steps are separate so that
+//! only the `Tickets` calls need the transport's lock, and the cipher runs outside it.
 //!
 //! A node warns once about each sender that has a wrong key, has none, or does not encrypt. It
 //! forgets the sender after ten minutes without such a datagram, and tracks all members and up to
@@ -23,7 +23,9 @@ pub(crate) mod tickets;
 
 #[cfg(test)]
 pub(crate) use envelope::OVERHEAD;
-pub(crate) use envelope::{Refused, is_max_datagram, is_sealed, open, room, seal};
+pub(crate) use envelope::{
+    PAYLOAD_START, Refused, is_max_datagram, is_sealed, open, room, seal, seal_in_place,
+};
 pub use key_paths::may_be_key;
 pub(crate) use keys::KeyRing;
 pub use keys::{Fingerprint, KeyError, Keys};

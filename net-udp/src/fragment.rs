@@ -22,12 +22,12 @@
 //!    size get through. It also gives the size of the follower's receive buffer, and a first sample
 //!    of the round-trip time (RTT).
 //! 4. **Send.** [`FragmentSender::poll`] returns fragments until the congestion window is full,
-//!    paced so that a window is spread over one RTT. `Link::send_packets` writes them to the
-//!    socket. On Linux, it passes a *batch* of them in one system call, using UDP segmentation
-//!    offload (GSO).
-//! 5. **Reassemble.** The follower's receiver thread (`transport/receiver.rs`) stores the fragments
-//!    in a [`Reassembler`], and sends one ack for each group of datagrams that it reads. When the
-//!    last missing fragment arrives, it acks at once, decodes the messages and hands them to Raft.
+//!    paced so that a window is spread over one RTT. On Linux, each [`Packet`] is a *run* of
+//!    consecutive fragments, which `Link::send_packets` passes to the socket as one *batch*, using
+//!    UDP segmentation offload (GSO).
+//! 5. **Reassemble.** The follower's receiver thread (`transport/receiver.rs`) stores each run in a
+//!    [`Reassembler`], and sends one ack for each group of datagrams that it reads. When the last
+//!    missing fragment arrives, it acks at once, decodes the messages and hands them to Raft.
 //! 6. **Handle the acks.** The leader's receiver thread passes each ack to
 //!    [`FragmentSender::on_reply`]. An ack frees space in the window, so the receiver thread sends
 //!    the next few fragments itself, and leaves the rest and all timers to the sender thread. Once
@@ -110,6 +110,7 @@
 //! |---|---|
 //! | `sender` | does the handshake, chooses the datagram size, and drives the current transfer |
 //! | `retransmission` | tracks the fragments of one transfer, and detects their loss |
+//! | `packet` | encodes and encrypts a run of fragments as one batch |
 //! | `congestion` | derives the window, the pacing and the timeout from delay and loss |
 //! | `pipeline` | tracks the released transfers, and decides when to suspend pipelining |
 //! | `backoff` | decides how long GSO or pipelining stays suspended after a loss |
@@ -117,6 +118,7 @@
 
 mod backoff;
 mod congestion;
+mod packet;
 mod pipeline;
 mod reassembly;
 mod retransmission;
@@ -124,7 +126,8 @@ mod sender;
 #[cfg(test)]
 mod tests;
 
+pub use packet::Packet;
 pub use reassembly::Reassembler;
 pub(crate) use reassembly::{Incomplete, Source};
+pub use sender::FragmentSender;
 pub(crate) use sender::SenderFactory;
-pub use sender::{FragmentSender, Packet};

@@ -26,7 +26,7 @@ use socket2::{Domain, Protocol, SockRef, Type};
 
 use addresses::without_mapping;
 pub(crate) use addresses::{any_address, own_address};
-use batch::{BATCH_BUFFER, Batch, Joiner};
+use batch::Batch;
 use probe_port::ProbePort;
 
 /// A received datagram's `(length, source address, local destination IP)`. The local IP is reported
@@ -313,14 +313,6 @@ pub(crate) fn with_buffer(length: usize, body: impl FnOnce(&mut [u8])) {
     }
     body(&mut buffer[..length]);
     let _ = BUFFER.try_with(|kept| kept.set(buffer));
-}
-
-/// Calls `body` with a buffer that fits any datagram, and a `Joiner` for building GSO batches.
-pub(crate) fn with_joiner(body: impl FnOnce(&mut [u8], &mut Joiner<'_>)) {
-    with_buffer(2 * BATCH_BUFFER, |buffer| {
-        let (datagram, batch) = buffer.split_at_mut(BATCH_BUFFER);
-        body(datagram, &mut Joiner::new(batch));
-    });
 }
 
 /// Whether a receive call has timed out. The error kind for that depends on the OS.

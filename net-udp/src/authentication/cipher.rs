@@ -50,26 +50,24 @@ pub(super) fn encrypt(
     })
 }
 
-/// Tries each key on `encrypted`, which ends with the tag. Appends the payload to `payloads`, and
-/// returns true, only if the tag is valid.
+/// Tries each key on `encrypted`, which ends with the tag. Returns true if the tag is valid, and
+/// the payload has then replaced the bytes before it.
 pub(super) fn decrypt(
     keys: &KeyRing,
     (header, salt): (&Header, u128),
     header_bytes: &[u8],
-    encrypted: &[u8],
-    payloads: &mut Vec<u8>,
+    encrypted: &mut [u8],
 ) -> bool {
-    let start = payloads.len();
+    // A failed attempt overwrites its input, so the further keys need a copy.
+    let original = (keys.len() > 1).then(|| encrypted.to_vec());
     (0..keys.len()).any(|position| {
-        // A failed attempt overwrites its input, so each attempt needs a new copy.
-        payloads.extend_from_slice(encrypted);
-        let length = with_key(keys, position, (header, salt), |key| {
-            let copy = &mut payloads[start..];
-            let payload = key.open_in_place(nonce(header), Aad::from(header_bytes), copy);
-            payload.ok().map(|payload| payload.len())
-        });
-        payloads.truncate(start + length.unwrap_or(0));
-        length.is_some()
+        if let Some(original) = original.as_ref().filter(|_| position > 0) {
+            encrypted.copy_from_slice(original);
+        }
+        with_key(keys, position, (header, salt), |key| {
+            let opened = key.open_in_place(nonce(header), Aad::from(header_bytes), encrypted);
+            opened.is_ok()
+        })
     })
 }
 

@@ -26,9 +26,12 @@ const HEADER_LEN: usize = 1 + 1 + 12 + 12 + 8;
 /// The size of the sender's salt, which follows the header of an encrypted envelope.
 const SALT_LEN: usize = size_of::<u128>();
 
+/// The offset of the payload in an encrypted envelope.
+pub(crate) const PAYLOAD_START: usize = HEADER_LEN + SALT_LEN;
+
 /// The number of bytes that an envelope adds to a datagram. It is the same for both envelopes.
 pub(crate) const OVERHEAD: usize = HEADER_LEN + HASH;
-const _: () = assert!(HEADER_LEN + SALT_LEN + cipher::TAG == OVERHEAD);
+const _: () = assert!(PAYLOAD_START + cipher::TAG == OVERHEAD);
 
 /// The filler payload of a datagram that only requests or renews a ticket. It is as large as the
 /// payload of a ticket reply, so a request with a forged source address gains no amplification.
@@ -49,25 +52,30 @@ thread_local! {
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-impl Admission {
-    /// Returns the payload of a received datagram, or `None` if the datagram only requested or
-    /// delivered a ticket. If the peer needs a new ticket from us, this first passes a ticket reply
-    /// to `send`.
-    pub(crate) fn finish<'b>(
+/// A received datagram whose envelope is valid.
+pub(crate) struct Opened<'a> {
+    pub(crate) header: Header,
+    pub(crate) payload: &'a [u8],
+    /// Set by [`Tickets::admit`](super::Tickets::admit).
+    pub(crate) admission: Admission,
+}
+
+impl<'a> Opened<'a> {
+    /// Returns the payload, or `None` if the datagram only requested or delivered a ticket. If the
+    /// peer needs a new ticket from us, this first passes a ticket reply to `send`.
+    pub(crate) fn finish(
         &self,
         keys: &KeyRing,
-        header: &Header,
-        payload: &'b [u8],
         send: impl FnOnce(&[u8]) -> io::Result<()>,
-    ) -> Result<Option<&'b [u8]>, Refused> {
-        if let Some((answer, number)) = self.answer {
+    ) -> Result<Option<&'a [u8]>, Refused> {
+        if let Some((answer, number)) = self.admission.answer {
             // A failed send is like packet loss: the peer will retry, and get another reply.
             let _ = seal(keys, answer, &number.to_be_bytes(), send);
         }
-        if self.refused {
+        if self.admission.refused {
             return Err(Refused::Replayed);
         }
-        Ok((header.kind == Kind::Datagram && payload != FILLER).then_some(payload))
+        Ok((self.header.kind == Kind::Datagram && self.payload != FILLER).then_some(self.payload))
     }
 }
 
@@ -93,28 +101,47 @@ pub(crate) fn seal<R>(
     datagram: &[u8],
     send: impl FnOnce(&[u8]) -> R,
 ) -> R {
-    let content = if header.kind == Kind::Question || datagram.is_empty() {
-        [&FILLER[..], &[]]
-    } else {
-        without_padding(datagram)
-    };
+    let is_filled = header.kind == Kind::Question || datagram.is_empty();
+    let payload = if is_filled { &FILLER } else { datagram };
     // Use `try_with`, because the destructor of another thread-local may send a datagram after
     // `BUFFER` has been destroyed.
     let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
-    buffer.clear();
-    write_header(&mut buffer, &header);
-    let start = buffer.len();
-    content.iter().for_each(|part| buffer.extend(*part));
-    if let Some(salt) = header.salt {
-        let (header_bytes, payload) = buffer.split_at_mut(start);
-        let tag = cipher::encrypt(keys, (&header, salt), header_bytes, payload);
-        buffer.extend(tag);
-    } else {
-        buffer.extend(keys.sign(&buffer));
-    }
-    let sent = send(&buffer);
+    buffer.resize(OVERHEAD + payload.len(), 0);
+    buffer[payload_start(&header)..][..payload.len()].copy_from_slice(payload);
+    let length = seal_in_place(keys, header, &mut buffer, payload.len());
+    let sent = send(&buffer[..length]);
     let _ = BUFFER.try_with(|kept| kept.set(buffer));
     sent
+}
+
+/// Like [`seal`], for a payload of `length` bytes that is already at its place in `buffer`. Returns
+/// the length of the envelope.
+pub(crate) fn seal_in_place(
+    keys: &KeyRing,
+    header: Header,
+    buffer: &mut [u8],
+    length: usize,
+) -> usize {
+    let start = payload_start(&header);
+    let end = start + remove_padding(&mut buffer[start..start + length]);
+    let (content, mut tag) = buffer.split_at_mut(end);
+    write_header(content, &header);
+    if let Some(salt) = header.salt {
+        let (header_bytes, payload) = content.split_at_mut(start);
+        tag.put_slice(&cipher::encrypt(
+            keys,
+            (&header, salt),
+            header_bytes,
+            payload,
+        ));
+    } else {
+        tag.put_slice(&keys.sign(content));
+    }
+    end - start + OVERHEAD
+}
+
+fn payload_start(header: &Header) -> usize {
+    header.salt.map_or(HEADER_LEN, |_| PAYLOAD_START)
 }
 
 /// Whether the datagram has an envelope. Does not verify it.
@@ -122,27 +149,20 @@ pub(crate) fn is_sealed(datagram: &[u8]) -> bool {
     datagram.len() >= OVERHEAD && matches!(datagram[0], SIGNED | ENCRYPTED)
 }
 
-/// Verifies an envelope, appends its payload to `payloads`, and returns its header. Appends nothing
-/// if the envelope is invalid.
-pub(crate) fn open(
-    keys: &KeyRing,
-    sealed: &[u8],
-    payloads: &mut Vec<u8>,
-) -> Result<Header, Refused> {
+/// Verifies an envelope, and decrypts it in place. This may overwrite an invalid one.
+pub(crate) fn open<'a>(keys: &KeyRing, sealed: &'a mut [u8]) -> Result<Opened<'a>, Refused> {
     let header = read_header(sealed).ok_or(Refused::Unauthenticated)?;
-    let start = payloads.len();
     if let Some(salt) = header.salt {
-        let (header_bytes, encrypted) = sealed.split_at(HEADER_LEN + SALT_LEN);
+        let (header_bytes, encrypted) = sealed.split_at_mut(PAYLOAD_START);
         if header.number & MARK == 0
-            || !cipher::decrypt(keys, (&header, salt), header_bytes, encrypted, payloads)
+            || !cipher::decrypt(keys, (&header, salt), header_bytes, encrypted)
         {
             return Err(Refused::Unauthenticated);
         }
     } else {
         let parts = sealed.split_last_chunk::<HASH>();
-        let verified = parts.filter(|(signed, hash)| keys.verify(signed, **hash));
-        let (signed, _) = verified.ok_or(Refused::Unauthenticated)?;
-        if header.number & MARK == 0 {
+        let is_valid = parts.is_some_and(|(signed, hash)| keys.verify(signed, *hash));
+        if !is_valid || header.number & MARK == 0 {
             return Err(Refused::Unauthenticated);
         }
         // A sender that sets the mark encrypts every payload for this socket. So an unencrypted
@@ -150,15 +170,17 @@ pub(crate) fn open(
         if header.kind == Kind::Datagram {
             return Err(Refused::Replayed);
         }
-        payloads.extend(&signed[HEADER_LEN..]);
     }
-    restore_padding(payloads, start);
-    Ok(header)
+    Ok(Opened {
+        header,
+        payload: padded_payload(sealed, payload_start(&header)),
+        admission: Admission::default(),
+    })
 }
 
-fn write_header(buffer: &mut Vec<u8>, header: &Header) {
+fn write_header(mut buffer: &mut [u8], header: &Header) {
     let first = header.salt.map_or(SIGNED, |_| ENCRYPTED);
-    buffer.extend([first, header.kind as u8]);
+    buffer.put_slice(&[first, header.kind as u8]);
     for ticket in [header.from, header.to] {
         buffer.put_u64(ticket.process);
         buffer.put_u32(ticket.period);
@@ -195,25 +217,25 @@ fn read_header(sealed: &[u8]) -> Option<Header> {
 /// Removes `OVERHEAD` bytes of padding from a status request, to make space for authentication. The
 /// request already has the largest size that avoids IP fragmentation, so it must not grow.
 ///
-/// Returns the bytes before the removed padding, and the request's last byte, which selects the
-/// kind of reply. Other datagrams are returned unchanged.
-fn without_padding(datagram: &[u8]) -> [&[u8]; 2] {
-    if is_status_request(datagram) && datagram.len() == STATUS_DATAGRAM {
-        [
-            &datagram[..STATUS_DATAGRAM - OVERHEAD - 1],
-            &datagram[STATUS_DATAGRAM - 1..],
-        ]
-    } else {
-        [datagram, &[]]
+/// The request keeps its last byte, which selects the kind of reply. Returns the new length, which
+/// is the old one for other datagrams.
+fn remove_padding(datagram: &mut [u8]) -> usize {
+    if datagram.len() != STATUS_DATAGRAM || !is_status_request(datagram) {
+        return datagram.len();
     }
+    datagram[STATUS_DATAGRAM - OVERHEAD - 1] = datagram[STATUS_DATAGRAM - 1];
+    STATUS_DATAGRAM - OVERHEAD
 }
 
-/// Restores the padding that `without_padding` removed, if the last payload in `payloads`, which
-/// begins at `start`, is a status request.
-fn restore_padding(payloads: &mut Vec<u8>, start: usize) {
-    let payload = &payloads[start..];
-    if payload.len() == STATUS_DATAGRAM - OVERHEAD && is_status_request(payload) {
-        let last = payloads.len() - 1;
-        payloads.splice(last..last, [0; OVERHEAD]);
+/// Returns the payload that begins at `start` in an opened envelope. A status request gets its
+/// padding back, and so replaces the whole envelope.
+fn padded_payload(opened: &mut [u8], start: usize) -> &[u8] {
+    let end = start + opened.len() - OVERHEAD;
+    if opened.len() != STATUS_DATAGRAM || !is_status_request(&opened[start..end]) {
+        return &opened[start..end];
     }
+    opened.copy_within(start..end, 0);
+    opened[end - start..].fill(0);
+    opened.swap(end - start - 1, STATUS_DATAGRAM - 1);
+    opened
 }

@@ -36,9 +36,11 @@ fn open(
     sealed: &[u8],
     from: &ClientSocket,
 ) -> Result<Option<Vec<u8>>, Refused> {
-    let payload = &mut Vec::new();
-    let opened = socket.open(sealed, address(from), payload);
-    opened.map(|content| content.map(Vec::from))
+    let mut opened = Ok(None);
+    socket.open((&mut sealed.to_vec(), 0), address(from), |content| {
+        opened = content.map(|it| Some(it.to_vec()));
+    });
+    opened
 }
 
 /// Two sockets that have tickets of each other.
@@ -138,7 +140,7 @@ fn a_socket_without_keys_sends_and_accepts_plain_datagrams() {
     a.send_to(b"plain", to).unwrap();
     let got = sealed(&b);
     assert_eq!(got, b"plain");
-    assert_eq!(b.open(&got, to, &mut Vec::new()), Ok(Some(&got[..])));
+    assert_eq!(open(&mut b, &got, &socket(KEY)), Ok(Some(got)));
 }
 
 /// A program may keep a client in a thread-local value, which closes its session at the end of the

@@ -17,6 +17,7 @@ use std::time::Duration;
 use biglock::Time;
 use biglock::lock::opaque_debug;
 
+use super::envelope::Opened;
 use super::replay_window::ReplayWindow;
 
 /// A ticket is valid in the minute in which it was issued, and in the next one.
@@ -242,6 +243,26 @@ impl Tickets {
             bytes: datagram.into(),
         });
         header
+    }
+
+    /// Decides about the datagrams of one batch. Once it has accepted a payload, the following ones
+    /// with the same tickets need only a new sequence number.
+    pub(crate) fn admit(&mut self, now: Time, from: SocketAddr, batch: &mut [Opened<'_>]) {
+        let mut accepted = None;
+        for Opened {
+            header,
+            payload,
+            admission,
+        } in batch
+        {
+            if accepted == Some((header.kind, header.from, header.to)) {
+                admission.refused = !self.is_new(now, *header);
+            } else {
+                *admission = self.incoming(now, from, *header, payload);
+                let is_accepted = header.kind == Kind::Datagram && !admission.refused;
+                accepted = is_accepted.then_some((header.kind, header.from, header.to));
+            }
+        }
     }
 
     /// Handles a datagram whose envelope is valid.

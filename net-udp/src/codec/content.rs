@@ -1,9 +1,11 @@
 //! Encodes and decodes messages that are too large for one datagram. The *content* of such a
 //! message is its whole encoding, before fragmentation or after reassembly.
 
-use biglock::codec::{append, bounded};
+use std::iter::once;
+
+use biglock::codec::{append, append_sharing, bounded};
 use biglock::raft::Body;
-use biglock::{Message, NodeId, Term};
+use biglock::{Entry, Message, NodeId, Term};
 use bytes::{Buf, Bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -32,22 +34,31 @@ pub enum Content {
 
 /// Encodes Raft messages for sending in fragments.
 pub fn messages_content(messages: &[Message]) -> Vec<u8> {
-    let mut content = vec![MESSAGES];
-    for message in messages {
-        let start = content.len();
-        content.reserve(4 + size_of(message));
-        content.extend([0; 4]);
-        append(&mut content, &(message.term, &message.body));
-        let length = (content.len() - start - 4) as u32;
-        content[start..start + 4].copy_from_slice(&length.to_be_bytes());
-    }
-    content
+    joined_messages(messages).parts().concat()
+}
+
+/// Like `messages_content`, but shares large commands and snapshot chunks instead of copying them.
+pub(crate) fn joined_messages(messages: &[Message]) -> Joined {
+    let parts = messages.iter().flat_map(|message| {
+        let shared = match message.body.inner() {
+            Body::AppendEntries { entries, .. } => Entry::large_commands(entries),
+            Body::InstallSnapshot { chunk, .. } => vec![chunk.bytes.clone()],
+            _ => Vec::new(),
+        };
+        let length_of = |parts: &[Bytes]| parts.iter().map(Bytes::len).sum::<usize>();
+        let mut head = Vec::with_capacity(size_of(message) - length_of(&shared));
+        let rest = append_sharing(&mut head, &(0_u32, message.term, &message.body), &shared);
+        let length = (head.len() - 4 + length_of(&rest)) as u32;
+        head[..4].copy_from_slice(&length.to_be_bytes());
+        once(head.into()).chain(rest)
+    });
+    once(Bytes::from_static(&[MESSAGES])).chain(parts).collect()
 }
 
 /// An upper bound on the encoded size of a message, unless it carries a long member list.
 pub(crate) fn size_of(message: &Message) -> usize {
     128 + match message.body.inner() {
-        Body::AppendEntries { entries, .. } => entries.iter().map(biglock::Entry::size).sum(),
+        Body::AppendEntries { entries, .. } => entries.iter().map(Entry::size).sum(),
         Body::InstallSnapshot { chunk, .. } => {
             let head = chunk.head.as_ref();
             chunk.bytes.len() + head.map_or(0, |head| head.members.size() + 64)
@@ -88,7 +99,9 @@ pub(crate) fn answer_content((client, xid): (u64, u64), answer: Joined) -> Joine
 pub(crate) fn fill(mut encoded: Vec<u8>, bytes: Joined) -> Joined {
     let length = encoded.last_chunk_mut().expect("it ends with a length");
     *length = (bytes.len() as u64).to_be_bytes();
-    bytes.prepend(encoded)
+    once(encoded.into())
+        .chain(bytes.parts().iter().cloned())
+        .collect()
 }
 
 /// Reads the client ID and request ID from the first bytes of a fragmented reply. `None` if the
@@ -132,4 +145,54 @@ pub fn decode_content(content: Vec<u8>, from: NodeId, to: NodeId) -> Result<Cont
 /// size.
 fn decode<T: DeserializeOwned>(payload: &Bytes) -> Result<T, Invalid> {
     Ok(bounded::decode_shared(payload, 64 << 20)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use biglock::codec::encode;
+    use biglock::raft::{HeartbeatRound, Position};
+    use biglock::{Payload, Time};
+
+    use super::*;
+
+    #[test]
+    fn sharing_large_commands_changes_no_byte() {
+        let large = Bytes::from_iter((0..40_000).map(|at| at as u8));
+        let commands = [
+            large.clone(),
+            large.slice(..9),
+            large.slice(1..),
+            large.clone(),
+        ];
+        let (term, time) = (Term(1), Time::ZERO);
+        let entries = commands.map(|it| Entry {
+            term,
+            time,
+            payload: Payload::Command(it),
+        });
+        let body = Body::AppendEntries {
+            prev: Position::default(),
+            entries: Vec::from(entries).into(),
+            commit: 0,
+            beat: HeartbeatRound::default(),
+        };
+        let encoded = encode(&(term, &body));
+        let (from, to) = (NodeId(1), NodeId(2));
+        let content = joined_messages(&vec![
+            Message {
+                from,
+                to,
+                term,
+                body
+            };
+            2
+        ]);
+        let length = &(encoded.len() as u32).to_be_bytes()[..];
+        assert!(content.contiguous() == [&[MESSAGES], length, &encoded, length, &encoded].concat());
+        let shared = content
+            .parts()
+            .iter()
+            .filter(|it| it.as_ptr_range().end == large.as_ptr_range().end);
+        assert_eq!(shared.count(), 6);
+    }
 }

@@ -5,6 +5,7 @@ use biglock::NodeId;
 use biglock::codec::{TooLong, encode_into};
 use bytes::{Buf, TryGetError};
 use serde::Serialize;
+use smallvec::SmallVec;
 
 use super::content::MAX_CONTENT;
 use super::header::kind::{ACK, FRAGMENT, HANDSHAKE, HANDSHAKE_REPLY, STATUS_REQUEST};
@@ -28,7 +29,7 @@ const MIN_FRAGMENT: usize = 256;
 pub(crate) const MAX_BITS: usize = 1024;
 
 /// One fragment of a large message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fragment<B> {
     /// The ID of the transfer. The upper half identifies the sender's process, and the lower half
     /// increases with each transfer.
@@ -198,6 +199,33 @@ pub fn decode_part(
         Part::Receipt(ack) if ack.bits.len() > MAX_BITS => Err(Invalid::Trailing),
         _ => Ok(Some((from, to, part))),
     }
+}
+
+/// Returns a *run*: the fragment `first`, and those that directly continue it at the start of
+/// `datagrams`, from which it removes them.
+pub(crate) fn decode_run<'a>(
+    (from, to, first): (NodeId, NodeId, Fragment<&'a [u8]>),
+    datagrams: &mut &[&'a [u8]],
+    cluster: u64,
+) -> SmallVec<Fragment<&'a [u8]>, 1> {
+    let expected = (from, to, first.transfer, first.total, first.size);
+    let (indexes, mut run) = (
+        first.index + 1..,
+        SmallVec::with_capacity(1 + datagrams.len()),
+    );
+    run.push(first);
+    for (index, datagram) in indexes.zip(*datagrams) {
+        match decode_part(datagram, cluster) {
+            Ok(Some((from, to, Part::Piece(it))))
+                if (from, to, it.transfer, it.total, it.size) == expected && it.index == index =>
+            {
+                run.push(it)
+            }
+            _ => break,
+        }
+    }
+    *datagrams = &datagrams[run.len() - 1..];
+    run
 }
 
 /// Reads the payload of a datagram of this kind and length.

@@ -160,8 +160,8 @@ mod tests {
                 xid,
                 outcome,
             });
-            let mut shared = answer_content((client, xid), answer(&store, b"a"));
-            assert_eq!(*shared.contiguous(), expected);
+            let shared = answer_content((client, xid), answer(&store, b"a"));
+            assert_eq!(shared.contiguous(), expected);
             assert_eq!(request_of_reply(&expected), Some((client, xid)));
         }
         for other in [

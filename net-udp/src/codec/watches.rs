@@ -44,7 +44,7 @@ impl AnswerDigest {
     }
 
     pub(crate) fn of_joined(answer: &Joined) -> AnswerDigest {
-        AnswerDigest(hash_prefix(&answer.parts()))
+        AnswerDigest(hash_prefix(answer.parts()))
     }
 }
 
@@ -55,10 +55,10 @@ impl QueryId {
     }
 }
 
-fn hash_prefix<const LENGTH: usize>(parts: &[&[u8]]) -> [u8; LENGTH] {
+fn hash_prefix<const LENGTH: usize>(parts: &[impl AsRef<[u8]>]) -> [u8; LENGTH] {
     let mut hasher = blake3::Hasher::new();
     for part in parts {
-        hasher.update(part);
+        hasher.update(part.as_ref());
     }
     let hash = hasher.finalize();
     std::array::from_fn(|at| hash.as_bytes()[at])

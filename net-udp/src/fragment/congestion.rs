@@ -11,9 +11,9 @@ use std::time::Duration;
 use biglock::Time;
 
 use super::backoff::Backoff;
-use crate::codec::SAFE_DATAGRAM;
+use crate::codec::{FRAGMENT_OVERHEAD, SAFE_DATAGRAM};
 use crate::round_trip::RoundTrip;
-use crate::socket::batch::LONGEST_JOINED;
+use crate::socket::batch::{LONGEST_JOINED, batch_len};
 
 /// The datagram size on loopback, in bytes. Loopback carries 65,536 bytes including headers, but
 /// the kernel needs twice the memory for a datagram above half of that size.
@@ -292,6 +292,11 @@ impl Path {
     /// Whether new fragments may be sent in GSO batches.
     pub(super) fn takes_batches(&self) -> bool {
         self.has_offload && self.datagram <= LONGEST_JOINED && !self.batches.is_paused()
+    }
+
+    /// How many fragments of `fragment` bytes fill a GSO batch, with their headers and envelopes.
+    pub(super) fn batch_len(&self, fragment: usize) -> usize {
+        batch_len(fragment + FRAGMENT_OVERHEAD + SAFE_DATAGRAM - self.safe)
     }
 
     /// Suspends GSO. Some drivers, firewalls and small queues silently drop batches, although they

@@ -1,11 +1,10 @@
 //! The receiving side of transfers: reassembles fragments and produces acks.
 //!
-//! Memory is allocated as fragments arrive, never up front for the total size that a fragment
-//! announces. All senders share one memory limit. If incomplete transfers used it up, none of them
+//! Memory is allocated as fragments arrive, because the total size that they announce may be
+//! forged. All senders share one memory limit. If incomplete transfers used it up, none of them
 //! could finish, so the last [`MAX_CONTENT`] bytes are reserved for the oldest one. Small
 //! transfers, such as a client's batches, may use the part of that reserve which is not needed.
 
-use std::cmp::Ordering;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -27,6 +26,9 @@ const BOOKKEEPING: usize = 64;
 /// that they do not hold it up.
 const SMALL: u32 = 64 << 10;
 const FOR_SMALL: usize = 1 << 20;
+
+/// A transfer gets its whole buffer once `total size / TRUSTED_PART` bytes have arrived in order.
+const TRUSTED_PART: usize = 8;
 
 /// A transfer is forgotten after this time without a fragment.
 const IDLE: Duration = Duration::from_secs(5);
@@ -91,17 +93,19 @@ impl Reassembler {
         }
     }
 
-    /// Stores a fragment, and returns the whole content if that completes the transfer. At the
-    /// memory limit, the fragment is dropped without an ack, so the sender will retransmit it.
+    /// Stores a *run* of one or more consecutive fragments of a transfer, and returns the whole
+    /// content if that completes it. At the memory limit, the run is dropped without an ack, so the
+    /// sender will retransmit it.
     ///
     /// # Errors
-    /// If the fragment contradicts the earlier ones of its transfer.
+    /// If the run contradicts the earlier fragments of its transfer.
     pub fn add(
         &mut self,
         now: Time,
         from: Source,
-        fragment: &Fragment<&[u8]>,
+        run: &[Fragment<&[u8]>],
     ) -> Result<Option<Vec<u8>>, Invalid> {
+        let fragment = &run[0];
         let (transfer, shape) = (fragment.transfer, (fragment.total, fragment.size));
         let has_room = match self.from.get(&from) {
             Some(known) if known.transfer == transfer && (known.total, known.size) != shape => {
@@ -115,40 +119,41 @@ impl Reassembler {
             }
             _ => self.begin(now, from, fragment).is_some(),
         };
-        Ok(has_room.then(|| self.store(now, from, fragment)).flatten())
+        Ok(has_room.then(|| self.store(now, from, run)).flatten())
     }
 
-    fn store(&mut self, now: Time, from: Source, fragment: &Fragment<&[u8]>) -> Option<Vec<u8>> {
-        if !self.has_room(from, fragment) {
+    fn store(&mut self, now: Time, from: Source, run: &[Fragment<&[u8]>]) -> Option<Vec<u8>> {
+        if !self.has_room(from, run) {
             self.forget_idle(now);
             return None;
         }
         let arrival = self.from.get_mut(&from)?;
         arrival.used = now;
-        arrival.latest = arrival.latest.max(fragment.number);
+        arrival.latest = (run.iter().map(|it| it.number)).fold(arrival.latest, u32::max);
         if !self.unacked.contains(&from) {
             self.unacked.push(from);
         }
-        if arrival.complete || fragment.index < arrival.next {
-            return None;
-        }
-        if fragment.index > arrival.next {
-            if let Entry::Vacant(place) = arrival.later.entry(fragment.index) {
-                place.insert(fragment.bytes.into());
-                arrival.arrived += fragment.bytes.len();
-                self.held += fragment.bytes.len() + BOOKKEEPING;
-            }
+        if arrival.complete {
             return None;
         }
         self.held -= arrival.content.capacity();
-        let capacity = arrival.capacity_for(fragment);
-        (arrival.content).reserve_exact(capacity - arrival.content.len());
+        (arrival.content).reserve_exact(arrival.capacity_for(run) - arrival.content.len());
         self.held += arrival.content.capacity();
-        arrival.append(fragment.bytes);
-        arrival.arrived += fragment.bytes.len();
-        while let Some(bytes) = arrival.later.remove(&arrival.next) {
-            arrival.append(&bytes);
-            self.held -= bytes.len() + BOOKKEEPING;
+        for &Fragment { index, bytes, .. } in run {
+            if index == arrival.next {
+                arrival.append(bytes);
+                arrival.arrived += bytes.len();
+                while let Some(bytes) = arrival.later.remove(&arrival.next) {
+                    arrival.append(&bytes);
+                    self.held -= bytes.len() + BOOKKEEPING;
+                }
+            } else if index > arrival.next
+                && let Entry::Vacant(place) = arrival.later.entry(index)
+            {
+                place.insert(bytes.into());
+                arrival.arrived += bytes.len();
+                self.held += bytes.len() + BOOKKEEPING;
+            }
         }
         if arrival.content.len() < arrival.total as usize {
             return None;
@@ -158,20 +163,21 @@ impl Reassembler {
         Some(std::mem::take(&mut arrival.content))
     }
 
-    /// Whether the fragment can be stored while leaving enough memory to finish the oldest
-    /// transfer.
-    fn has_room(&self, from: Source, fragment: &Fragment<&[u8]>) -> bool {
+    /// Whether the run can be stored while leaving enough memory to finish the oldest transfer.
+    fn has_room(&self, from: Source, run: &[Fragment<&[u8]>]) -> bool {
         let Some(arrival) = self.from.get(&from).filter(|arrival| !arrival.complete) else {
             return true;
         };
-        let (capacity, index) = (arrival.content.capacity(), fragment.index);
-        let (growth, apart) = match index.cmp(&arrival.next) {
-            Ordering::Equal => (arrival.capacity_for(fragment) - capacity, 0),
-            Ordering::Greater if !arrival.later.contains_key(&index) => {
-                (0, fragment.bytes.len() + BOOKKEEPING)
-            }
-            _ => (0, 0),
+        let growth = arrival.capacity_for(run) - arrival.content.capacity();
+        let after_gap = if run[0].index > arrival.next {
+            run
+        } else {
+            &[]
         };
+        let new = after_gap
+            .iter()
+            .filter(|it| !arrival.later.contains_key(&it.index));
+        let apart: usize = new.map(|it| it.bytes.len() + BOOKKEEPING).sum();
         let free = self.limit.saturating_sub(self.held);
         if growth + apart == 0 || growth + apart + MAX_CONTENT + FOR_SMALL <= free {
             return true;
@@ -278,16 +284,19 @@ impl Reassembler {
 }
 
 impl Incoming {
-    /// The capacity that `content` needs for the fragment `next` and the stored fragments directly
-    /// after it. The capacity grows by doubling, but never beyond the size of the transfer.
-    fn capacity_for(&self, next: &Fragment<&[u8]>) -> usize {
-        let following = self.later.iter().zip(self.next + 1..);
-        let following =
-            following.map_while(|((at, bytes), due)| (*at == due).then_some(bytes.len()));
-        let length = self.content.len() + next.bytes.len() + following.sum::<usize>();
-        match self.content.capacity() {
-            capacity if length <= capacity => capacity,
-            capacity => (2 * capacity).min(self.total as usize).max(length),
+    /// The capacity that `content` needs for `run` and the stored fragments directly after it. The
+    /// capacity doubles until it can jump to the size of the transfer.
+    fn capacity_for(&self, run: &[Fragment<&[u8]>]) -> usize {
+        let after = run[0].index + run.len() as u32;
+        let following = (after..).take_while(|index| self.later.contains_key(index));
+        let length = (after as usize + following.count()) * usize::from(self.size);
+        let (total, capacity) = (self.total as usize, self.content.capacity());
+        if run[0].index > self.next || length.min(total) <= capacity {
+            capacity
+        } else if length * TRUSTED_PART >= total {
+            total
+        } else {
+            length.max(2 * capacity)
         }
     }
 

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use biglock::Time;
 
 use super::congestion::{Path, Round};
-use super::sender::Packet;
+use super::packet::Packet;
 use crate::codec::{Ack, FRAGMENT_OVERHEAD, Fragment};
 use crate::joined::Joined;
 
@@ -147,8 +147,36 @@ impl OutgoingMessage {
         self.unanswered(path) < path.window(self.size)
     }
 
-    /// The next fragment to send, if the window and the pacing allow one. Lost fragments go first.
-    pub(super) fn next_fragment(&mut self, now: Time, path: &mut Path) -> Option<Packet> {
+    /// The next fragment to send, with as many of the following ones as may share its GSO batch.
+    pub(super) fn next_run(&mut self, now: Time, path: &mut Path) -> Option<Packet> {
+        let Flight {
+            number,
+            index,
+            may_join,
+            ..
+        } = self.next_flight(now, path)?;
+        // Only a new fragment may join a batch, so none is lost, and the next ones are consecutive.
+        let most = if may_join {
+            path.batch_len(self.size)
+        } else {
+            1
+        };
+        let count = 1 + (1..most).map_while(|_| self.next_flight(now, path)).count();
+        let total = self.content.len();
+        let fragment = Fragment {
+            transfer: self.id,
+            number,
+            total: total as u32,
+            size: self.size as u16,
+            index: index as u32,
+            bytes: (self.content).slice(index * self.size..total.min((index + count) * self.size)),
+        };
+        Some(Packet::Fragment { fragment })
+    }
+
+    /// Records the next transmission, if the window and the pacing allow one. Lost fragments go
+    /// first.
+    fn next_flight(&mut self, now: Time, path: &mut Path) -> Option<Flight> {
         if self.probes_left == 0 && !(self.has_room(path) && path.next_departure() <= now) {
             return None;
         }
@@ -169,27 +197,17 @@ impl OutgoingMessage {
         };
         self.probes_left = self.probes_left.saturating_sub(1);
         self.number += 1;
-        let number = self.number;
         path.depart(now, self.size);
-        self.in_flight.push_back(Flight {
-            number,
+        let flight = Flight {
+            number: self.number,
             index,
             at: now,
             position: self.unanswered(path),
             is_repeated: false,
             may_join,
-        });
-        let start = index * self.size;
-        let end = self.content.len().min(start + self.size);
-        let fragment = Fragment {
-            transfer: self.id,
-            number,
-            total: self.content.len() as u32,
-            size: self.size as u16,
-            index: index as u32,
-            bytes: self.content.slice(start..end),
         };
-        Some(Packet::Fragment { fragment, may_join })
+        self.in_flight.push_back(flight);
+        Some(flight)
     }
 
     /// Records the generation number (`copy`) of the receiver's reassembly buffer. A new generation

@@ -13,9 +13,10 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 use super::congestion::{LOOPBACK_DATAGRAM, Path};
+use super::packet::Packet;
 use super::pipeline::Pipeline;
 use super::retransmission::OutgoingMessage;
-use crate::codec::{Ack, Fragment, Part, STATUS_DATAGRAM};
+use crate::codec::{Ack, Part, STATUS_DATAGRAM};
 use crate::joined::Joined;
 
 /// After this many consecutive timeouts with datagrams above the default size ([`Path::safe`]), the
@@ -132,42 +133,6 @@ enum Contact {
     },
     /// The receiver supports fragments, and the datagram size was chosen at this time.
     Known(Time),
-}
-
-/// A datagram to send.
-#[derive(Debug)]
-pub enum Packet {
-    /// See [`Part::Greeting`].
-    #[allow(missing_docs, reason = "they are described there")]
-    Handshake { number: u32, length: u32 },
-    /// A part of the message.
-    Fragment {
-        /// Its position and its bytes.
-        fragment: Fragment<Joined>,
-        /// Whether it may be sent in a GSO batch.
-        may_join: bool,
-    },
-}
-
-impl Packet {
-    pub(crate) fn may_join(&self) -> bool {
-        matches!(self, Packet::Fragment { may_join: true, .. })
-    }
-
-    /// Converts the packet for the encoder. This may copy the fragment, so call it without a lock.
-    pub fn part(&mut self) -> Part<'_> {
-        match self {
-            &mut Packet::Handshake { number, length } => Part::Greeting { number, length },
-            Packet::Fragment { fragment, .. } => Part::Piece(Fragment {
-                transfer: fragment.transfer,
-                number: fragment.number,
-                total: fragment.total,
-                size: fragment.size,
-                index: fragment.index,
-                bytes: fragment.bytes.contiguous(),
-            }),
-        }
-    }
 }
 
 impl FragmentSender {
@@ -361,7 +326,7 @@ impl FragmentSender {
         })
     }
 
-    /// The next datagram to send now.
+    /// The next packet to send now.
     pub fn poll(&mut self, now: Time) -> Option<Packet> {
         if !self.is_busy() || self.lacks_permit() {
             return None;
@@ -397,7 +362,7 @@ impl FragmentSender {
             self.time_out(now);
         }
         let (message, path) = (self.message.as_mut()?, &mut self.path);
-        message.next_fragment(now, path)
+        message.next_run(now, path)
     }
 
     /// Ends the handshake, and splits the current message again for the chosen datagram size.

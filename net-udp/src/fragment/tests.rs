@@ -121,8 +121,8 @@ impl World {
 
     /// Advances to the next event. Returns false if nothing will happen.
     fn step(&mut self) -> bool {
-        while let Some(mut packet) = self.sender.poll(self.now) {
-            self.put(true, &packet.part());
+        while let Some(packet) = self.sender.poll(self.now) {
+            packet.for_each_part(|part| self.put(true, &part));
         }
         let next = self.wire.first_key_value().map(|((at, _), _)| *at);
         let Some(at) = next.into_iter().chain(self.sender.due()).min() else {
@@ -145,7 +145,7 @@ impl World {
                 (true, Part::Piece(fragment)) => {
                     let whole = self
                         .reassembler
-                        .add(self.now, source(1), &fragment)
+                        .add(self.now, source(1), &[fragment])
                         .unwrap();
                     self.got.extend(whole);
                 }
@@ -205,6 +205,14 @@ fn messages_survive_any_network() {
         };
         let longest = [SAFE_DATAGRAM, 1472, 8900][rng.usize(..3)];
         let mut world = World::new(seed, longest, network);
+        if seed % 2 == 1 {
+            let max_datagram = longest;
+            let mut with_offload = SenderFactory {
+                max_datagram,
+                ..senders()
+            };
+            world.sender = with_offload.to(([192, 0, 2, 1], 1).into());
+        }
         let mut sent = Vec::new();
         for _ in 0..3 {
             let length = [1, 300, 5_000, 100_000][rng.usize(..4)];
@@ -317,6 +325,28 @@ fn only_a_client_on_another_machine_gets_the_smaller_window() {
     assert_eq!(window(senders().to(remote)), FAST.queue / 4);
 }
 
+/// Linux takes at most 64 datagrams and 64 KiB at once. An envelope adds 66 bytes to each.
+#[test]
+fn a_run_fills_a_batch_within_the_limits_of_the_system() {
+    for (length, envelope, count) in [
+        (1200, 0, 54),
+        (1200, 66, 54),
+        (900, 0, 64),
+        (9000, 66, 7),
+        (9001, 0, 1),
+    ] {
+        let mut path = congestion::Path::new(length - envelope, SAFE_DATAGRAM - envelope);
+        (path.datagram, path.has_offload) = (path.longest, true);
+        path.adapt_to_delay(100, length);
+        let content = bytes::Bytes::from(vec![7; 200_000]).into();
+        let mut message = retransmission::OutgoingMessage::new(Time::ZERO, 1, content, &path);
+        assert_eq!(
+            message.next_run(Time::ZERO, &mut path).unwrap().count(),
+            count
+        );
+    }
+}
+
 /// A reply that waits behind those to other clients times out with nothing in flight.
 #[test]
 fn a_late_sender_keeps_its_batches() {
@@ -325,7 +355,7 @@ fn a_late_sender_keeps_its_batches() {
     world.transfer(&[7; 20_000]);
     world.sender.begin(world.now, vec![7; 20_000].into());
     let first = world.sender.poll(world.now + 100 * MILLISECOND);
-    assert!(first.unwrap().may_join());
+    assert!(first.unwrap().count() > 1);
 }
 
 /// A busy machine pauses the receiver at each step of a transfer, also between the handshakes.
@@ -419,7 +449,7 @@ fn memory_depends_on_what_arrived_and_is_limited() {
         for sender in 0..100 {
             for index in [0, 1, 2, 9, 14_000] {
                 let fragment = fragment(1, index, &bytes);
-                reassembler.add(now, source(sender), &fragment).unwrap();
+                reassembler.add(now, source(sender), &[fragment]).unwrap();
             }
         }
     });
@@ -434,14 +464,19 @@ fn memory_depends_on_what_arrived_and_is_limited() {
                 let end = (MAX_CONTENT - index as usize * bytes.len()).min(bytes.len());
                 let mut next = fragment(1, index, &bytes[..end]);
                 next.size = bytes.len() as u16;
-                let whole = reassembler.add(now, source(sender), &next).unwrap();
+                let whole = reassembler.add(now, source(sender), &[next]).unwrap();
                 complete |= whole.is_some();
                 assert!(reassembler.held() <= most);
             }
             // They never keep out a small transfer, such as a client's batch.
             let mut small = fragment(index.into(), 0, &bytes);
             (small.total, small.size) = (bytes.len() as u32, bytes.len() as u16);
-            assert!(reassembler.add(now, source(100), &small).unwrap().is_some());
+            assert!(
+                reassembler
+                    .add(now, source(100), &[small])
+                    .unwrap()
+                    .is_some()
+            );
         }
     });
     // The counter sees the old and the new buffer of a message that grows.
@@ -452,12 +487,43 @@ fn memory_depends_on_what_arrived_and_is_limited() {
     assert_eq!(reassembler.held(), 0);
 }
 
+/// Runs overlap, repeat and leave gaps. The announced size may be forged, so it is reserved only
+/// once an eighth of it has arrived.
+#[test]
+fn runs_in_any_order_give_the_message_and_reserve_at_most_eight_times_their_bytes() {
+    for seed in 0..300 {
+        let (mut rng, size) = (Rng::with_seed(seed), 300);
+        let length = rng.usize(size..100 * size);
+        let message = content(&mut rng, length);
+        let all = Vec::from_iter(
+            (0..)
+                .zip(message.chunks(size))
+                .map(|(index, bytes)| Fragment {
+                    total: length as u32,
+                    size: size as u16,
+                    ..fragment(1, index, bytes)
+                }),
+        );
+        let (mut reassembler, mut arrived) = (Reassembler::new(0, 0), vec![false; all.len()]);
+        while arrived.contains(&false) {
+            let middle = rng.usize(..all.len());
+            let run = middle.saturating_sub(rng.usize(..5))..=middle;
+            arrived[run.clone()].fill(true);
+            let count = arrived.iter().filter(|it| **it).count();
+            let whole = reassembler.add(Time::ZERO, source(1), &all[run]).unwrap();
+            assert_eq!(whole.as_ref(), (count == all.len()).then_some(&message));
+            assert!(reassembler.held() <= 8 * count * size, "seed {seed}");
+        }
+        assert_eq!(reassembler.held(), 0, "seed {seed}");
+    }
+}
+
 /// The total or the size of the fragments changes within a transfer.
 #[test]
 fn a_fragment_that_contradicts_the_others_is_refused() {
     let bytes = [7; 1000];
     let mut reassembler = Reassembler::new(0, 0);
-    let mut add = |fragment: Fragment<&[u8]>| reassembler.add(Time::ZERO, source(1), &fragment);
+    let mut add = |fragment: Fragment<&[u8]>| reassembler.add(Time::ZERO, source(1), &[fragment]);
     assert_eq!(add(fragment(1, 0, &bytes)), Ok(None));
     let mut longer = fragment(1, 1, &bytes);
     longer.total -= 1;
@@ -472,7 +538,10 @@ fn a_late_fragment_of_an_earlier_message_changes_nothing() {
     let mut reassembler = Reassembler::new(0, 0);
     for (transfer, index) in [(5, 0), (4, 1)] {
         let fragment = fragment(transfer, index, &bytes);
-        assert_eq!(reassembler.add(Time::ZERO, source(1), &fragment), Ok(None));
+        assert_eq!(
+            reassembler.add(Time::ZERO, source(1), &[fragment]),
+            Ok(None)
+        );
     }
     let mut acks = Vec::new();
     reassembler.send_acks(|_, part| match part {

@@ -1,6 +1,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use super::batch::BATCH_BUFFER;
 use super::*;
 
 /// A socket of a test, which waits only if the test fails.
@@ -78,7 +79,7 @@ fn a_batch_arrives_as_its_datagrams_from_the_address_that_was_asked() {
         ways.extend(["127.0.0.2", "::1"].map(|asked| ("[::]:0", asked, "[::]:0")));
     }
     let stride = 1200;
-    let bytes = &Vec::from_iter((1..batch::FULL_BATCH * stride).map(|at| (at % 251) as u8));
+    let bytes = &Vec::from_iter((1..batch::batch_len(stride) * stride).map(|at| (at % 251) as u8));
     let (batch, buffer) = (Batch { bytes, stride }, &mut vec![0; BATCH_BUFFER]);
     for (listen, asked, client) in ways {
         for joins in [true, false] {

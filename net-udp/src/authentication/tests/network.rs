@@ -82,15 +82,16 @@ impl Network {
 
     /// Returns whether the receiver has accepted a payload.
     fn deliver(&mut self, (from, to, sealed): &Sent) -> Result<bool, Refused> {
-        let (socket, mut payload) = (&mut self.sockets[*to], Vec::new());
-        let header = open(&socket.keys, sealed, &mut payload)?;
-        let mut admission = (socket.tickets).incoming(self.now, address(*from), header, &payload);
-        let answer = admission.answer.take();
-        let accepted = admission.finish(&socket.keys, &header, &payload, |_| Ok(()));
+        let (socket, sealed) = (&mut self.sockets[*to], &mut sealed.clone());
+        let mut batch = [open(&socket.keys, sealed)?];
+        socket.tickets.admit(self.now, address(*from), &mut batch);
+        let [mut opened] = batch;
+        let answer = opened.admission.answer.take();
+        let accepted = opened.finish(&socket.keys, |_| Ok(()));
         if let Some((answer, number)) = answer {
             self.transmit((*to, *from), answer, &number.to_be_bytes());
         }
-        for (queued, address) in &admission.waiting {
+        for (queued, address) in &opened.admission.waiting {
             self.send(*to, address.port().into(), queued);
         }
         let accepted = accepted?.map(Vec::from);

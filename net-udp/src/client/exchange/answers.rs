@@ -130,7 +130,7 @@ impl Answers {
         period.bytes = period.bytes.saturating_add(bytes);
     }
 
-    /// Decides whether to keep receiving an incomplete reply, after one of its fragments arrived.
+    /// Decides whether to keep receiving an incomplete reply, after some of its fragments arrived.
     pub(crate) fn choose(&mut self, now: Time, from: Source, state: &Incomplete<'_>) -> Choice {
         let request = codec::request_of_reply(state.beginning);
         if request.is_some_and(|(client, xid)| (client, xid as u32) != (self.client, self.number)) {

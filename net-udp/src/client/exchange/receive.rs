@@ -85,25 +85,32 @@ impl Burst {
 }
 
 impl Exchange<'_> {
-    /// Decodes a datagram, passing a fragment to the reassembler and an ack to the upload. The
-    /// caller collects the results in a [`Burst`], and passes that to
-    /// [`on_burst`](Exchange::on_burst).
+    /// Removes one datagram or one run of fragments from the start of `rest`, and decodes it.
+    /// Passes fragments to the reassembler and an ack to the upload. The caller collects the
+    /// results in a [`Burst`], and passes that to [`on_burst`](Exchange::on_burst).
     pub(in crate::client) fn on_datagram(
         &mut self,
         now: Time,
-        datagram: &[u8],
+        rest: &mut &[&[u8]],
         address: SocketAddr,
     ) -> Arrived {
+        let datagram = rest.split_off_first().expect("a datagram is left");
         let cluster = self.client.config.cluster;
         match codec::decode_part(datagram, cluster) {
-            Ok(Some((from, NO_NODE, part))) => self.on_part(now, (from, address), part),
+            Ok(Some((from, NO_NODE, part))) => self.on_part(now, (from, address), part, rest),
             Ok(None) => codec::decode_client_reply(datagram, cluster)
                 .map_or(Arrived::Other, |(from, reply)| Arrived::Reply(from, reply)),
             _ => Arrived::Other,
         }
     }
 
-    fn on_part(&mut self, now: Time, sender @ (from, address): Source, part: Part<'_>) -> Arrived {
+    fn on_part<'a>(
+        &mut self,
+        now: Time,
+        sender @ (from, address): Source,
+        part: Part<'a>,
+        rest: &mut &[&'a [u8]],
+    ) -> Arrived {
         match part {
             Part::Greeting { number, length } => {
                 let reply = Part::handshake_reply(number, length, self.client.receive_buffer);
@@ -111,7 +118,11 @@ impl Exchange<'_> {
                 let is_too_slow = false;
                 Arrived::PartOfAnswer { from, is_too_slow }
             }
-            Part::Piece(fragment) => self.on_fragment(now, sender, &fragment),
+            Part::Piece(first) => {
+                let cluster = self.client.config.cluster;
+                let run = codec::decode_run((from, NO_NODE, first), rest, cluster);
+                self.on_run(now, sender, &run)
+            }
             ack if self.client.upload.goes_to(address) => {
                 self.client.upload.on_ack(now, &ack);
                 Arrived::Ack(from)
@@ -120,9 +131,9 @@ impl Exchange<'_> {
         }
     }
 
-    fn on_fragment(&mut self, now: Time, sender: Source, fragment: &Fragment<&[u8]>) -> Arrived {
-        self.answers.count(now, fragment.bytes.len());
-        match self.client.reassembler.add(now, sender, fragment) {
+    fn on_run(&mut self, now: Time, sender: Source, run: &[Fragment<&[u8]>]) -> Arrived {
+        (run.iter()).for_each(|it| self.answers.count(now, it.bytes.len()));
+        match self.client.reassembler.add(now, sender, run) {
             Err(_) => Arrived::Other,
             Ok(None) => self.keep_or_decline(now, sender),
             Ok(Some(content)) => {

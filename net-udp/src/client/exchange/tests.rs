@@ -44,7 +44,7 @@ fn an_unfinished_answer_leaves_room_for_another() {
                 bytes,
             });
             let datagram = part.encode(&mut buffer, 1, NodeId(id), NO_NODE).unwrap();
-            last = exchange.on_datagram(Time::ZERO, datagram, address(id));
+            last = exchange.on_datagram(Time::ZERO, &mut &[datagram][..], address(id));
         }
     }
     assert!(matches!(last, Arrived::Reply(NodeId(2), _)));

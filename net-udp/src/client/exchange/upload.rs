@@ -74,7 +74,7 @@ impl Upload {
             return Some(self.next_attempt);
         }
         let packets = Vec::from_iter(std::iter::from_fn(|| sender.poll(now)));
-        if packets.iter().any(is_last_fragment) {
+        if packets.iter().any(has_last_fragment) {
             self.has_sent_last = Some(true);
         }
         if !packets.is_empty() {
@@ -104,11 +104,11 @@ impl Upload {
     }
 }
 
-fn is_last_fragment(packet: &Packet) -> bool {
-    let Packet::Fragment { fragment, .. } = packet else {
+fn has_last_fragment(packet: &Packet) -> bool {
+    let Packet::Fragment { fragment } = packet else {
         return false;
     };
-    (u64::from(fragment.index) + 1) * u64::from(fragment.size) >= u64::from(fragment.total)
+    fragment.index * u32::from(fragment.size) + fragment.bytes.len() as u32 == fragment.total
 }
 
 #[cfg(test)]
@@ -133,14 +133,14 @@ mod tests {
             let Some((_, Transmit::Parts(packets))) = outbox.drain().next() else {
                 panic!("the upload stalls");
             };
-            for mut packet in packets {
-                match packet.part() {
+            for packet in packets {
+                packet.for_each_part(|part| match part {
                     Part::Greeting { number, length } => {
                         upload.on_ack(at(2), &Part::handshake_reply(number, length, 1 << 20));
                     }
-                    Part::Piece(fragment) => drop(node.add(at(2), (NO_NODE, address), &fragment)),
+                    Part::Piece(fragment) => drop(node.add(at(2), (NO_NODE, address), &[fragment])),
                     other => panic!("{other:?}"),
-                }
+                });
             }
             node.send_acks(|_, ack| upload.on_ack(at(2), ack));
         }

@@ -15,15 +15,13 @@ use crate::client::shared::Shared;
 /// The minimum read timeout to set on the socket.
 const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 
-/// The maximum number of extra datagrams to read in one burst before acknowledging their fragments.
+/// A burst ends, and its fragments are acknowledged, once it has more than this many datagrams.
 const UNTIL_ACK: usize = 64;
 
 /// A lane's I/O resources: the socket and its clock, the receive buffer and the host names.
 pub(super) struct Io {
     pub(super) socket: AnySocket,
     unread: Unread,
-    /// The decrypted payload of the latest datagram.
-    payload: Vec<u8>,
     pub(super) names: HostNames,
 }
 
@@ -32,7 +30,6 @@ impl Io {
         Io {
             socket,
             unread: Unread::new(),
-            payload: Vec::new(),
             names,
         }
     }
@@ -100,41 +97,34 @@ impl Io {
     /// Waits for a datagram. If it belongs to a fragmented message, also reads the datagrams that
     /// are already waiting in the socket, so that one ack covers them all.
     fn receive(&mut self, exchange: &mut Exchange<'_>, wait: Duration) -> Option<Burst> {
-        let Io {
-            socket,
-            unread,
-            payload,
-            ..
-        } = self;
-        let (datagram, from) = unread.next_or(|buffer| socket.receive(buffer, wait))?;
-        let datagram = socket.open(datagram, from, payload).ok()??;
-        let now = socket.clock.now();
-        let mut burst = Burst::new(exchange.on_datagram(now, datagram, from), from);
-        for _ in 0..UNTIL_ACK {
-            if !burst.expects_more() {
-                break;
+        let (clock, mut now, mut count) = (self.socket.clock.clone(), None, 0);
+        let mut burst: Option<Burst> = None;
+        loop {
+            let wait = burst.is_none().then_some(wait);
+            let next = self.unread.read(&mut self.socket, wait, |rest, from| {
+                let (now, before) = (*now.get_or_insert_with(|| clock.now()), rest.len());
+                let arrived = exchange.on_datagram(now, rest, from);
+                count += before - rest.len();
+                match &mut burst {
+                    Some(burst) => burst.add(arrived, from),
+                    None => burst = Some(Burst::new(arrived, from)),
+                }
+            });
+            if next.is_none() || count > UNTIL_ACK || !burst.as_ref()?.expects_more() {
+                return burst;
             }
             // Send any queued handshake reply right away, because the node uses it to measure the
             // round-trip time.
-            socket.flush(exchange.outbox());
-            let next = unread.next_or(|buffer| socket.plain.receive_batch_now(buffer));
-            let Some((datagram, from)) = next else {
-                break;
-            };
-            if let Ok(Some(datagram)) = socket.open(datagram, from, payload) {
-                burst.add(exchange.on_datagram(now, datagram, from), from);
-            }
+            self.socket.flush(exchange.outbox());
         }
-        Some(burst)
     }
 
     /// Waits for one datagram outside a request, and returns its payload.
-    pub(super) fn receive_one(&mut self, wait: Duration) -> Option<&[u8]> {
-        let socket = &mut self.socket;
+    pub(super) fn receive_one(&mut self, wait: Duration) -> Option<Vec<u8>> {
         // No request would use these reports, and unread ones take up the receive buffer.
-        while socket.next_closed_port().is_some() {}
-        let (datagram, from) = self.unread.next_or(|buffer| socket.receive(buffer, wait))?;
-        socket.open(datagram, from, &mut self.payload).ok()?
+        while self.socket.next_closed_port().is_some() {}
+        let first = |rest: &mut &[&[u8]], _| rest.split_off_first().map(|it| it.to_vec());
+        self.unread.read(&mut self.socket, Some(wait), first)?
     }
 
     pub(super) fn now(&self) -> Time {

@@ -67,7 +67,7 @@ impl Lane {
     /// Returns `None` after a timeout, or for any other datagram.
     fn receive_notice(&mut self, shared: &Shared, outside: &mut Outside) -> Option<Notice> {
         let datagram = self.io.receive_one(WAIT)?;
-        let (_, reply) = codec::decode_client_reply(datagram, self.state.config.cluster).ok()?;
+        let (_, reply) = codec::decode_client_reply(&datagram, self.state.config.cluster).ok()?;
         let is_own_cluster = self.state.binding.tag().write(reply.xid) == reply.xid;
         match &reply.outcome {
             _ if !self.state.is_notice(&reply) => None,

@@ -5,14 +5,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::Clock;
+use smallvec::SmallVec;
 
 use crate::authentication::{self, Keys, Refused, Tickets};
 use crate::client::exchange::outbox::{Outbox, Transmit};
 use crate::codec::{NO_NODE, STATUS_DATAGRAM};
 use crate::fragment::Packet;
 use crate::random;
-use crate::socket::batch::Batch;
-use crate::socket::{ClientDatagrams, ReceivedBatch, Socket, is_timeout, with_joiner};
+use crate::socket::batch::{Batch, datagrams_mut};
+use crate::socket::{ClientDatagrams, ReceivedBatch, Socket, is_timeout};
 
 /// A socket that encrypts and authenticates datagrams if keys are configured.
 pub(crate) struct ClientSocket<S: ?Sized = Socket> {
@@ -59,9 +60,11 @@ impl ClientSocket {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(Ok(None)),
             received => received?,
         };
-        let payload = &mut Vec::new();
-        let answer = self.open(&buffer[..length], from, payload);
-        Ok(answer.map(|content| content.map(Vec::from)))
+        let mut answer = Ok(None);
+        self.open((&mut buffer[..length], length), from, |payload| {
+            answer = payload.map(|it| Some(it.to_vec()));
+        });
+        Ok(answer)
     }
 }
 
@@ -95,7 +98,11 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
     /// Sends a datagram. With authentication, the datagram may be held back until the receiver has
     /// issued a ticket, the token that protects against replays.
     pub(crate) fn send(&mut self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
-        self.seal(datagram, to, |socket, bytes| socket.send_bytes(bytes, to))
+        let Some(keys) = self.keys.as_ref().map(Keys::ring) else {
+            return self.send_bytes(datagram, to);
+        };
+        let header = self.tickets.outgoing(self.clock.now(), to, datagram);
+        authentication::seal(&keys, header, datagram, |it| self.send_bytes(it, to))
     }
 
     /// Reloads the key file if that is due. This may block, so `send` leaves it to its callers, of
@@ -116,19 +123,23 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
         }
     }
 
-    /// Sends the fragments of a large request in as few GSO batches as possible.
+    /// Sends the handshakes and fragments of a large request.
     fn send_parts(&mut self, cluster: u64, packets: Vec<Packet>, to: SocketAddr) {
-        with_joiner(|buffer, joiner| {
-            for mut packet in packets {
-                let may_join = packet.may_join();
-                if let Ok(datagram) = packet.part().encode(buffer, cluster, NO_NODE, NO_NODE) {
-                    self.seal(datagram, to, |socket, bytes| {
-                        joiner.push(bytes, may_join, |batch| socket.send_batch(batch, to));
-                    });
-                }
-            }
-            joiner.flush(|batch| self.send_batch(batch, to));
+        let count = packets.iter().map(Packet::count).sum();
+        let mut sealing = self.keys.as_ref().and_then(|keys| {
+            let headers = self.tickets.reserve(self.clock.now(), to, count)?;
+            Some((keys.ring(), headers))
         });
+        let lacks_ticket = self.keys.is_some() && sealing.is_none();
+        for packet in packets {
+            packet.encode((cluster, NO_NODE, NO_NODE), &mut sealing, |batch| {
+                if lacks_ticket {
+                    batch.datagrams().for_each(|it| drop(self.send(it, to)));
+                } else {
+                    self.send_batch(batch, to);
+                }
+            });
+        }
     }
 
     /// Sends the datagrams as one GSO batch, and falls back to sending them one by one if that
@@ -147,19 +158,6 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
         }
     }
 
-    fn seal<R>(
-        &mut self,
-        datagram: &[u8],
-        to: SocketAddr,
-        send: impl FnOnce(&mut Self, &[u8]) -> R,
-    ) -> R {
-        let Some(keys) = self.keys.as_ref().map(Keys::ring) else {
-            return send(self, datagram);
-        };
-        let header = self.tickets.outgoing(self.clock.now(), to, datagram);
-        authentication::seal(&keys, header, datagram, |sealed| send(self, sealed))
-    }
-
     /// Sends `bytes` as one datagram, without adding authentication.
     fn send_bytes(&mut self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
         if self.is_connected {
@@ -174,26 +172,34 @@ impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
         }
     }
 
-    /// Returns the payload of a received datagram. If keys are configured, decrypts it into
-    /// `payload`. Returns `None` if the datagram only belongs to the handshake that exchanges
+    /// Passes the payload of each datagram in a received batch to `take`, or why it is refused. If
+    /// keys are configured, decrypts the batch in place, and skips the datagrams that only exchange
     /// anti-replay tickets.
-    pub(crate) fn open<'b>(
+    pub(crate) fn open(
         &mut self,
-        datagram: &'b [u8],
+        (bytes, stride): (&mut [u8], usize),
         from: SocketAddr,
-        payload: &'b mut Vec<u8>,
-    ) -> Result<Option<&'b [u8]>, Refused> {
+        mut take: impl FnMut(Result<&[u8], Refused>),
+    ) {
+        let count = Batch { bytes, stride }.datagrams().count();
+        let datagrams = datagrams_mut(bytes, stride);
         let Some(keys) = self.keys.as_ref().map(Keys::ring) else {
-            return Ok(Some(datagram));
+            return datagrams.for_each(|it| take(Ok(it)));
         };
-        payload.clear();
-        let header = authentication::open(&keys, datagram, payload)?;
-        let admission = (self.tickets).incoming(self.clock.now(), from, header, payload);
-        let answer = |sealed: &[u8]| self.send_bytes(sealed, from);
-        let content = admission.finish(&keys, &header, payload, answer);
-        for (datagram, to) in &admission.waiting {
-            let _ = self.send(datagram, *to);
+        let mut valid = SmallVec::<_, 1>::with_capacity(count);
+        for datagram in datagrams {
+            match authentication::open(&keys, datagram) {
+                Ok(it) => valid.push(it),
+                Err(why) => take(Err(why)),
+            }
         }
-        content
+        self.tickets.admit(self.clock.now(), from, &mut valid);
+        for it in &valid {
+            let payload = it.finish(&keys, |sealed| self.send_bytes(sealed, from));
+            for (datagram, to) in &it.admission.waiting {
+                let _ = self.send(datagram, *to);
+            }
+            payload.transpose().map(&mut take);
+        }
     }
 }

@@ -2,31 +2,16 @@
 //! tickets.
 
 use std::net::SocketAddr;
-use std::ops::Range;
 
 use biglock::{Outside, Time};
+use smallvec::SmallVec;
 
 use super::wrong_keys::Mismatch;
 use super::{Receiver, Stopping};
-use crate::authentication::tickets::{Admission, Header};
 use crate::authentication::{self, KeyRing, RENEW, Refused};
 use crate::locked_state::TransportState;
 use crate::locked_state::reply_addresses::Origin;
-use crate::socket::batch::Batch;
-
-/// The valid envelopes of one batch. The receiver keeps this to reuse its allocations.
-#[derive(Default)]
-pub(super) struct Opened {
-    envelopes: Vec<Envelope>,
-    payloads: Vec<u8>,
-}
-
-struct Envelope {
-    header: Header,
-    /// The position in [`Opened::payloads`].
-    payload: Range<usize>,
-    admission: Admission,
-}
+use crate::socket::batch::{Batch, datagrams_mut};
 
 impl Receiver {
     /// Decrypts and processes a batch on a node with keys. The whole batch shares one critical
@@ -36,67 +21,41 @@ impl Receiver {
         &mut self,
         outside: &mut Outside,
         keys: &KeyRing,
-        batch: Batch<'_>,
-        origin: Origin,
+        (bytes, stride): (&mut [u8], usize),
+        origin @ Origin { sender: from, own }: Origin,
     ) -> Result<usize, Stopping> {
-        let mut opened = std::mem::take(&mut self.opened);
-        let (count, mismatch) = self.open_all(keys, batch, origin.sender, &mut opened);
-        let Opened {
-            envelopes,
-            payloads,
-        } = &mut opened;
-        self.record_arrival(outside, origin, mismatch, |state, now| {
-            for it in envelopes.iter_mut() {
-                let payload = &payloads[it.payload.clone()];
-                it.admission = (state.tickets).incoming(now, origin.sender, it.header, payload);
-            }
-        })?;
-        for it in envelopes.drain(..) {
-            let (link, payload) = (&*self.link, &payloads[it.payload]);
-            let answer = |sealed: &[u8]| link.socket()?.send(sealed, origin.sender, origin.own);
-            let payload = it.admission.finish(keys, &it.header, payload, answer);
-            for (datagram, to) in &it.admission.waiting {
-                let _ = link.send(outside, datagram, *to);
-            }
-            self.ticket = Some(it.header.to.period);
-            match payload {
-                Ok(Some(payload)) => self.take(outside, payload, origin),
-                Ok(None) => {}
-                Err(why) => self.count_refusal(why, origin.sender),
-            }
-            self.limit_buffered_entries(outside);
-        }
-        self.opened = opened;
-        Ok(count)
-    }
-
-    /// Fills `opened` from the batch, and counts the invalid envelopes as refused. Returns the
-    /// number of datagrams, and any sign that their sender has other keys or does not encrypt.
-    fn open_all(
-        &self,
-        keys: &KeyRing,
-        batch: Batch<'_>,
-        from: SocketAddr,
-        opened: &mut Opened,
-    ) -> (usize, Option<Mismatch>) {
-        let (mut count, mut mismatch) = (0, None);
-        opened.payloads.clear();
-        for datagram in batch.datagrams() {
-            let start = opened.payloads.len();
-            match authentication::open(keys, datagram, &mut opened.payloads) {
-                Ok(header) => opened.envelopes.push(Envelope {
-                    header,
-                    payload: start..opened.payloads.len(),
-                    admission: Admission::default(),
-                }),
+        let count = Batch { bytes, stride }.datagrams().count();
+        let (mut opened, mut mismatch) = (SmallVec::<_, 1>::with_capacity(count), None);
+        for datagram in datagrams_mut(bytes, stride) {
+            let possible_mismatch = Mismatch::of(datagram, true);
+            match authentication::open(keys, datagram) {
+                Ok(it) => opened.push(it),
                 Err(why) => {
-                    mismatch = mismatch.or(Mismatch::of(datagram, true));
+                    mismatch = mismatch.or(possible_mismatch);
                     self.count_refusal(why, from);
                 }
             }
-            count += 1;
         }
-        (count, mismatch)
+        self.record_arrival(outside, origin, mismatch, |state, now| {
+            state.tickets.admit(now, from, &mut opened);
+        })?;
+        let link = &*self.link;
+        opened.retain(|it| {
+            let payload = it.finish(keys, |sealed| link.socket()?.send(sealed, from, own));
+            for (datagram, to) in &it.admission.waiting {
+                let _ = link.send(outside, datagram, *to);
+            }
+            let payload = payload.inspect_err(|why| self.count_refusal(*why, from));
+            matches!(payload, Ok(Some(_)))
+        });
+        let payloads = SmallVec::<_, 1>::from_iter(opened.iter().map(|it| it.payload));
+        let mut rest = &payloads[..];
+        while let Some(next) = opened.get(opened.len() - rest.len()) {
+            self.ticket = Some(next.header.to.period);
+            self.take(outside, &mut rest, origin);
+            self.limit_buffered_entries(outside);
+        }
+        Ok(count)
     }
 
     /// Checks for a stop, records the address for replies, and runs `also` in the same critical

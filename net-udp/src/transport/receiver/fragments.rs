@@ -19,14 +19,16 @@ use crate::locked_state::reply_addresses::Origin;
 const BY_RECEIVER: usize = 64;
 
 impl Receiver {
-    /// Processes a fragment, an ack, a handshake or a handshake reply.
-    pub(super) fn take_part(
+    /// Processes a fragment, an ack, a handshake or a handshake reply. A fragment takes those that
+    /// continue it from `rest`, the following datagrams of its batch.
+    pub(super) fn take_part<'a>(
         &mut self,
         outside: &mut Outside,
         from: Source,
         own: Option<IpAddr>,
         to: NodeId,
-        part: &Part<'_>,
+        part: Part<'a>,
+        rest: &mut &[&'a [u8]],
     ) -> Result<(), Invalid> {
         self.expects_more = true;
         let link = &*self.link;
@@ -40,11 +42,14 @@ impl Receiver {
         let sender = To::sender(from.0, from.1);
         let on_reply = |state: &mut Section<'_, TransportState>| {
             let now = state.now();
-            state.long.on_reply(now, sender, part)
+            state.long.on_reply(now, sender, &part)
         };
         let (packets, arrived) = match part {
-            Part::Piece(fragment) => return self.take_fragment(outside, from, own, to, fragment),
-            &Part::Greeting { number, length } => {
+            Part::Piece(first) => {
+                let run = codec::decode_run((from.0, to, first), rest, link.cluster);
+                return self.take_run(outside, from, own, to, &run);
+            }
+            Part::Greeting { number, length } => {
                 let reply = Part::handshake_reply(number, length, link.receive_buffer);
                 link.send_part(outside, &reply, from);
                 return Ok(());
@@ -57,20 +62,20 @@ impl Receiver {
         Ok(())
     }
 
-    /// Stores a fragment, and processes its message if that is complete.
-    fn take_fragment(
+    /// Stores a run of fragments, and processes their message if that is complete.
+    fn take_run(
         &mut self,
         outside: &mut Outside,
         from: Source,
         own: Option<IpAddr>,
         to: NodeId,
-        fragment: &Fragment<&[u8]>,
+        run: &[Fragment<&[u8]>],
     ) -> Result<(), Invalid> {
         let reassembler = match from.0 {
             NO_NODE => &mut self.from_clients,
             _ => &mut self.from_nodes,
         };
-        let Some(content) = reassembler.add(self.link.now(), from, fragment)? else {
+        let Some(content) = reassembler.add(self.link.now(), from, run)? else {
             return Ok(());
         };
         // Ack before processing the message, so that the sender can continue meanwhile.

@@ -28,6 +28,7 @@ use crate::{Keys, UdpConfig, UdpTransport};
 use biglock::NodeId;
 
 const CLUSTER: u64 = 1;
+const KEY: &str = "0123456789abcdef0123456789abcdef";
 
 /// The address to which all datagrams were sent.
 const OWN: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 9));
@@ -265,8 +266,12 @@ struct Pair {
 
 impl Pair {
     fn new(has_keys: bool) -> Pair {
-        let keys = has_keys.then(|| Keys::new(["0123456789abcdef0123456789abcdef"]).unwrap());
-        let (fake, transport, receiver) = start_with_keys(Vec::new(), keys.clone());
+        let keys = has_keys.then(|| Keys::new([KEY]).unwrap());
+        Pair::with_keys(keys.clone(), keys)
+    }
+
+    fn with_keys(of_node: Option<Keys>, keys: Option<Keys>) -> Pair {
+        let (fake, transport, receiver) = start_with_keys(Vec::new(), of_node);
         let tickets = Tickets::new(2, 0);
         let mut pair = Pair {
             fake,
@@ -284,6 +289,11 @@ impl Pair {
 
     /// One turn, in which these datagrams of the peer arrive as one batch.
     fn turn_with(&mut self, datagrams: &[Vec<u8>]) {
+        self.turn_altered(datagrams, |_| {});
+    }
+
+    /// Like `turn_with`, but the network alters the datagrams.
+    fn turn_altered(&mut self, datagrams: &[Vec<u8>], alter: impl FnOnce(&mut [Vec<u8>])) {
         let mut datagrams = datagrams.to_vec();
         if let Some(keys) = &self.keys {
             for datagram in &mut datagrams {
@@ -291,6 +301,7 @@ impl Pair {
                 *datagram = authentication::seal(&keys.ring(), header, datagram, <[u8]>::to_vec);
             }
         }
+        alter(&mut datagrams);
         let mut records = self.fake.0.lock().unwrap();
         records.stride = Some(datagrams[0].len());
         records.arrived.push_back(datagrams.concat());
@@ -305,13 +316,10 @@ impl Pair {
         let mut sent = std::mem::take(&mut records.contents);
         if let Some(keys) = &self.keys {
             for datagram in &mut sent {
-                let content = &mut Vec::new();
-                let header = authentication::open(&keys.ring(), datagram, content).unwrap();
-                let admission = self
-                    .tickets
-                    .incoming(Time::ZERO, (OWN, 1).into(), header, content);
-                assert!(!admission.refused);
-                datagram.clone_from(content);
+                let batch = &mut [authentication::open(&keys.ring(), datagram).unwrap()];
+                self.tickets.admit(Time::ZERO, (OWN, 1).into(), batch);
+                assert!(!batch[0].admission.refused);
+                *datagram = batch[0].payload.to_vec();
             }
         }
         sent
@@ -348,25 +356,57 @@ fn one_turn_handles_all_datagrams_of_a_batch() {
     }
 }
 
+/// The fragment of 1,000 bytes with this index, in a message of 100 kB.
+fn fragment<B>(transfer: u64, index: u32, bytes: B) -> Fragment<B> {
+    Fragment {
+        transfer,
+        number: index + 1,
+        total: 100_000,
+        size: 1000,
+        index,
+        bytes,
+    }
+}
+
+/// The peer uses the node's second key. The network alters one datagram and repeats another.
+#[test]
+fn a_batch_loses_only_its_refused_fragments_and_they_are_counted() {
+    let keys = |first, second| Some(Keys::new([first, second]).unwrap());
+    let other = "fedcba9876543210fedcba9876543210";
+    let mut pair = Pair::with_keys(keys(other, KEY), keys(KEY, other));
+    let piece =
+        |transfer, index| encoded(&Part::Piece(fragment(transfer, index, &[7; 1000])), 2, 1);
+    // A late fragment of an earlier transfer must not pass for number 6.
+    let batch = Vec::from_iter((0..8).map(|index| piece(if index == 6 { 1 } else { 2 }, index)));
+    pair.turn_altered(&batch, |batch| {
+        batch[2][500] ^= 1;
+        batch[4] = batch[3].clone();
+    });
+    let [ack] = &pair.take_sent()[..] else {
+        panic!("one ack covers a batch")
+    };
+    let Ok(Some((_, _, Part::Receipt(ack)))) = codec::decode_part(ack, CLUSTER) else {
+        panic!("{ack:?}");
+    };
+    assert_eq!((ack.next, ack.bits, ack.latest), (2, &[0b10_1010][..], 8));
+    let counters = pair.transport.counters();
+    assert_eq!((counters.unauthenticated, counters.replayed), (1, 1));
+}
+
 #[test]
 fn the_same_datagrams_leave_whether_or_not_batches_are_refused() {
-    let fragment = |index| Packet::Fragment {
-        may_join: true,
-        fragment: Fragment {
-            transfer: 1,
-            number: index + 1,
-            total: 100_000,
-            size: 1000,
-            index,
-            bytes: bytes::Bytes::from(vec![index as u8; 1000]).into(),
-        },
+    let bytes = |index| vec![index as u8; 1000];
+    let piece = |index| encoded(&Part::Piece(fragment(1, index, &bytes(index))), 1, 2);
+    let expected = Vec::from_iter((0..100).map(piece));
+    let run = |first| {
+        let parts = (first..first + 50).map(|index| bytes(index).into());
+        let fragment = fragment(1, first, parts.collect());
+        (To::Node(NodeId(2)), peer(), Packet::Fragment { fragment })
     };
-    let expected = Vec::from_iter((0..100).map(|index| encoded(&fragment(index).part(), 1, 2)));
     for (has_keys, refuses) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut pair = Pair::new(has_keys);
         pair.fake.0.lock().unwrap().refuses_batches = refuses;
-        let packets = (0..100).map(|index| (To::Node(NodeId(2)), peer(), fragment(index)));
-        (pair.receiver.link).send_packets(&mut Outside::caller(), packets.collect(), 0);
+        (pair.receiver.link).send_packets(&mut Outside::caller(), vec![run(0), run(50)], 0);
         assert!(pair.take_sent() == expected, "{has_keys}, {refuses}");
         assert_eq!(pair.fake.0.lock().unwrap().batches, 2);
     }

@@ -201,8 +201,8 @@ impl Node {
         }
         for (socket, sender) in self.senders.iter_mut().flatten() {
             if sender.due().is_some_and(|due| due <= now) {
-                for mut packet in sender.take_packets(now) {
-                    self.ready.push((*socket, encode(self.id, &packet.part())));
+                for packet in sender.take_packets(now) {
+                    packet.for_each_part(|it| self.ready.push((*socket, encode(self.id, &it))));
                 }
             }
         }
@@ -377,7 +377,10 @@ impl Node {
         self.owes_acks = true;
         let new = || Reassembler::new(0, now.since(Time::ZERO).as_micros() as u32);
         let from = (CLIENT, (address(0).ip(), socket as u16).into());
-        let content = self.uploads.get_or_insert_with(new).add(now, from, &piece);
+        let content = self
+            .uploads
+            .get_or_insert_with(new)
+            .add(now, from, &[piece]);
         match codec::decode_content(content.unwrap()?, CLIENT, self.id).unwrap() {
             Content::Request(request) => Some(request),
             other => panic!("{other:?}"),

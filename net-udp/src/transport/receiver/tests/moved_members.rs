@@ -196,11 +196,10 @@ impl Scene {
         self.take_sent();
         self.fake.arrive(datagram, (at(source), OWN));
         assert!(self.receiver.turn(&mut Outside::caller()));
-        for (to, datagram) in self.take_sent() {
+        for (to, mut datagram) in self.take_sent() {
             if let Some(keys) = self.keys.as_ref().filter(|_| to == at(source)) {
-                let content = &mut Vec::new();
-                let header = authentication::open(&keys.ring(), &datagram, content).unwrap();
-                (self.tickets).incoming(self.now, (OWN, 1).into(), header, content);
+                let opened = authentication::open(&keys.ring(), &mut datagram).unwrap();
+                (self.tickets).admit(self.now, (OWN, 1).into(), &mut [opened]);
             }
         }
     }

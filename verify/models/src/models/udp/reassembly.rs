@@ -69,7 +69,9 @@ fn orders(world: &World) {
         let next = (0..3).find(|at| !arrived.contains(at)).unwrap_or(3);
         let later = Vec::from_iter(arrived.range(next..).copied());
         let length = |at: &u32| fragment(0, &content, 256, *at).bytes.len();
-        let held = arrived.iter().map(length).sum::<usize>() + BESIDE * later.len();
+        // The first fragment is more than an eighth of the message, so it reserves all of it.
+        let reserved = if next > 0 { content.len() } else { 0 };
+        let held = reserved + later.iter().map(length).sum::<usize>() + BESIDE * later.len();
         assert_eq!(node.memory, if next < 3 { held } else { 0 }, "the memory");
         let latest = arrived.last().map_or(0, |last| last + 1);
         assert_eq!(ack, Some((next, later, latest)), "the ack of {arrived:?}");
@@ -105,7 +107,7 @@ fn limits(world: &World) {
                 let ack = node.fragment(source(id, port), first);
                 assert_eq!(ack.is_some(), port < SOURCES + 2, "room for sender {port}");
             }
-            assert_eq!(node.memory, 256 * usize::from(SOURCES), "none is displaced");
+            assert_eq!(node.memory, 600 * usize::from(SOURCES), "none is displaced");
         }
         _ => {
             let (content, last) = (vec![0; 4 << 20], 8 * 1024 - 1);

@@ -80,7 +80,10 @@ pub(super) async fn run(port: &RefCell<Port>, seed: u64, cell: &Cell) {
             .await
             {
                 Event::Datagram(datagram, from) => {
-                    let burst = Burst::new(exchange.on_datagram(now(), &datagram, from), from);
+                    let burst = Burst::new(
+                        exchange.on_datagram(now(), &mut &[&datagram[..]][..], from),
+                        from,
+                    );
                     if let Some(outcome) = exchange.on_burst(now(), burst) {
                         break End::Answered(outcome);
                     }
