@@ -8,7 +8,6 @@ use std::time::Duration;
 use biglock::node::Responder;
 use biglock::raft::Payload;
 use biglock::{LeaderLoss, Outside};
-use biglock_doubles::sweep;
 use biglock_site::{Scenario, State};
 
 use scene::{Scene, address};
@@ -59,7 +58,7 @@ const USUAL: Cell = Cell {
     seed: 0,
 };
 
-/// The cells that differ from the usual one in one input, or in a full run in up to two.
+/// The cells that differ from the usual one in one input, or in the whole table in up to two.
 fn cells() -> Vec<Cell> {
     let changes: [fn(&mut Cell); 14] = [
         |_| (),
@@ -79,7 +78,11 @@ fn cells() -> Vec<Cell> {
     ];
     let mut cells = Vec::new();
     for (at, first) in changes.iter().enumerate() {
-        for second in &changes[..if sweep::is_full() { at.max(1) } else { 1 }] {
+        for second in &changes[..if crate::runs_whole_tables() {
+            at.max(1)
+        } else {
+            1
+        }] {
             let mut cell = USUAL;
             first(&mut cell);
             second(&mut cell);

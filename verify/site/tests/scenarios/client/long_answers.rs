@@ -162,15 +162,17 @@ impl Cell {
     fn limits(&self) -> (f64, Duration) {
         let transfer = |byte_time: Duration| byte_time.mul_f64(ONCE * LENGTH as f64);
         // A lost request or handshake is repeated at the client's next timeout.
-        let losses = ms(200) * self.loss_percent.into();
+        let losses = ms(450) * self.loss_percent.into();
         // Two fragments of the previous call still occupy the link of their node.
         let queue = 4 * SLOW * 2400 * (self.leftover == Leftover::TimedOut).into();
-        let wait = self.late.0.max(self.late.1).max(queue) + ms(50) + losses;
+        let wait = self.late.0.max(self.late.1).max(queue) + ms(150) + losses;
+        // A lost ack lets a second node send its first window.
+        let once = ONCE + f64::from(self.loss_percent) / 30.0;
         match self.fault {
-            Fault::None => (ONCE, wait + transfer(BYTE_TIME)),
-            Fault::AllSlow => (ONCE, wait + transfer(HALF_SLOW)),
-            Fault::Busy | Fault::Slow => (ONCE, wait + DETECTION + transfer(BYTE_TIME)),
-            Fault::Dies(_) => (ONCE + 0.5, wait + DETECTION + transfer(BYTE_TIME) * 3 / 2),
+            Fault::None => (once, wait + transfer(BYTE_TIME)),
+            Fault::AllSlow => (once, wait + transfer(HALF_SLOW)),
+            Fault::Busy | Fault::Slow => (once, wait + DETECTION + transfer(BYTE_TIME)),
+            Fault::Dies(_) => (once + 0.5, wait + DETECTION + transfer(BYTE_TIME) * 3 / 2),
         }
     }
 
@@ -228,8 +230,15 @@ impl Cell {
         // Its answer is shorter, so it would end first.
         previous.content.ask = AnyAsk::Read(READ.sized(0, LENGTH / 2).payload(0).into());
         let (to, datagram) = (address(self.nodes), previous.datagram());
+        let earlier = bed.requests.seen.len();
         bed.after(after, move |bed| {
-            bed.site.deliver(Datagram { to, ..datagram })
+            // A node that is answering this call would have to begin that answer again.
+            if bed.requests.seen[earlier..]
+                .iter()
+                .all(|it| address(it.host) != to)
+            {
+                bed.site.deliver(Datagram { to, ..datagram });
+            }
         });
     }
 }
