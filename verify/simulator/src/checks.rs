@@ -382,7 +382,7 @@ fn session_offset(cluster: ClusterId) -> u64 {
 
 impl Context {
     /// Checks a job that a node's state machine is about to run.
-    pub(super) fn begins_job(&mut self, id: NodeId, seen: &mut Seen, job: &Job) {
+    pub(super) fn begins_job(&mut self, id: NodeId, seen: &mut Seen, disk: &Disk, job: &Job) {
         self.checks.applies(id, seen, job);
         while seen
             .learned

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use biglock::NodeId;
-use biglock::raft::Body;
 
 use super::machine::Machine;
 use super::recording::Cause;

@@ -553,7 +553,7 @@ impl Machine {
                 node.writing = Some(writing);
             }
             (None, Some((applier, job))) => {
-                context.begins_job(self.id, &mut node.seen, &job);
+                context.begins_job(self.id, &mut node.seen, &self.disk, &job);
                 self.run_jobs(context, thread, applier, job);
             }
         }

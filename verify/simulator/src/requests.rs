@@ -1,7 +1,7 @@
 //! The calls that tests and clients make to a simulated cluster.
 
 use biglock::node::{Decided, NodeState, Responder, Served};
-use biglock::raft::{Change, ChangeRefused, Payload, Raft, TransferRefused};
+use biglock::raft::{Change, ChangeRefused, Payload, TransferRefused};
 use biglock::{ConfirmError, NodeId, ProposeError, ReadError, Term, Time};
 use bytes::Bytes;
 

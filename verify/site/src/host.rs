@@ -108,7 +108,7 @@ impl Faults {
 
 /// A transport, and the state of its threads.
 pub struct Host {
-    udp: UdpTransport,
+    pub(crate) udp: UdpTransport,
     /// Its socket.
     pub socket: Arc<Socket>,
     receiver: Receiver,

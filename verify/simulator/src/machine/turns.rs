@@ -176,7 +176,7 @@ impl Machine {
         let time = self.apply_time();
         let node = self.node.as_mut().expect("a node that runs");
         if let Some((_, job)) = &job {
-            context.begins_job(self.id, &mut node.seen, job);
+            context.begins_job(self.id, &mut node.seen, &self.disk, job);
             let ends = context.now + between(&mut context.random, &time);
             context.at(ends, Event::Node(self.id, self.boot, NodeEvent::Applied));
         } else {

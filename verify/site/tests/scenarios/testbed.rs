@@ -343,9 +343,10 @@ impl Testbed {
     pub fn ask(&mut self, is_command: bool, input: impl Into<Bytes>) -> Result<Bytes, ClientError> {
         let (system, input) = (self.site.system.clone(), input.into());
         self.block(move |client| {
-            let future = match is_command {
-                true => client.call_async(input),
-                false => client.read_async(input),
+            let future = if is_command {
+                client.call_async(input)
+            } else {
+                client.read_async(input)
             };
             system.wait(Time::NEVER, future).unwrap()
         })
