@@ -18,8 +18,9 @@
 //!
 //! A transport can also report that the leader's *machine* answers no probe. The cause may be a
 //! queue or a broken link, so the pre-vote then waits until all other voters agree, but no longer
-//! than this node would have waited without the report. The transport handles false alarms of this
-//! kind itself, so they do not stop the probes.
+//! than this node would have waited without the report. Grants from that time still count, even if
+//! their voters have heard the leader since. The transport handles false alarms of this kind
+//! itself, so they do not stop the probes.
 //!
 //! The veto has a cost when leases are enabled. A leader that crashed and restarted at once refuses
 //! all pre-votes for a while, which the followers take for a veto. This delays the election by up

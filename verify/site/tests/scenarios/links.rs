@@ -136,12 +136,15 @@ impl Cluster {
         self.bed.now().since(begin)
     }
 
-    /// All this time, the first leader must lead, and no follower that it can reach may miss it.
+    /// All this time, the first leader must lead, and no follower that it can reach may time out. A
+    /// follower may suspect the leader's machine while a queue delays its probes.
     fn run_with_leader(&mut self, until: Time, is_done: impl Fn(&Cluster) -> bool) -> bool {
         let (link, mut follows) = (self.bed.network.link, [true, false, false, false, false]);
         self.run(until, |cluster| {
             for node in 0..cluster.parts.len() {
-                let is_led = cluster.raft(node, Raft::leader) == Some(NodeId(REMOTE[0]));
+                let (leader, suspects) =
+                    cluster.raft(node, |it| (it.leader(), it.leader_was_silent()));
+                let is_led = leader == Some(NodeId(REMOTE[0])) || node > 0 && suspects;
                 let was_led = std::mem::replace(&mut follows[node], is_led);
                 let is_cut = cluster.bed.network.cut == Some(REMOTE[node]);
                 assert!(

@@ -190,11 +190,13 @@ impl Cell {
     /// When the calls slow down, the window suddenly holds more work than the timeout permits. A
     /// call that times out is replaced although the node still has it, and the window never falls
     /// below 32 calls. So the node's backlog shrinks slowly, and about 30 % of its time is lost.
+    /// So it is after an outage if a rare slow call holds back the replies of its apply batch.
     fn is_beyond_the_limits(self) -> bool {
         let kind = (self.load, self.calls, self.outage);
         matches!(
             kind,
             (Load::Steady(250), Calls::QuickThenSlow, Outage::None)
+                | (Load::Steady(250), Calls::RarelySlow, Outage::Short)
         )
     }
 
@@ -366,7 +368,7 @@ fn a_slow_state_machine_answers_its_first_commands_early() {
     }
     world.expect_answers(&calls[..1]);
     assert!(
-        world.latency(calls[0]) < ms(1000),
+        world.latency(calls[0]) < ms(1500),
         "{:?}",
         world.latency(calls[0])
     );

@@ -34,7 +34,7 @@ fn catch_up(cluster: &mut Cluster, followers: &[usize], size: usize) {
         let carried = std::mem::take(&mut cluster.bed.network.carried);
         followers
             .iter()
-            .filter_map(|node| carried.get(&REMOTE[*node]).copied())
+            .filter_map(|node| carried.get(&(REMOTE[0], REMOTE[*node])).copied())
             .max()
     };
     take_carried(cluster);

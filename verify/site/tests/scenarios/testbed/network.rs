@@ -63,8 +63,8 @@ pub struct Network {
     pub link: Uplink,
     /// The host whose datagrams are lost in both directions.
     pub cut: Option<u64>,
-    /// The bytes that were sent to each host, with all headers.
-    pub carried: BTreeMap<u64, usize>,
+    /// The bytes that were sent from one host to another, with all headers, apart from probes.
+    pub carried: BTreeMap<(u64, u64), usize>,
     /// The bytes that were sent in batches.
     pub batched: usize,
     /// The longest time in the queue of an uplink, or of a node's own link.
@@ -119,7 +119,8 @@ impl Network {
         let (from, to) = (host_of(batch[0].from), host_of(batch[0].to));
         let (link, uplink) = (self.link, self.uplinks.entry(from).or_default());
         let (length, wait) = (size(batch) + HEADERS * batch.len(), uplink.backlog(now));
-        *self.carried.entry(to).or_default() += length;
+        *self.carried.entry((from, to)).or_default() +=
+            if batch[0].is_probe() { 0 } else { length };
         self.batched += if batch.len() > 1 { length } else { 0 };
         let is_lost_batch = match link.batches {
             _ if batch.len() == 1 => false,
