@@ -1,4 +1,4 @@
-//! Exchanges without a socket. The scenarios of `verify/site` have the combinations of their inputs.
+//! Exchanges without a socket. The scenarios of `verify/site` combine their inputs.
 
 use biglock::SessionReply;
 

@@ -211,7 +211,10 @@ impl Cell {
         if let Fault::Dies(state) = self.fault {
             bed.failure = Some((LENGTH / 2, state));
         }
-        let is_beginning = |it: &Datagram| matches!(codec::decode_part(&it.bytes, CLUSTER), Ok(Some((_, _, Part::Piece(it)))) if it.index == 0);
+        let is_beginning = |it: &Datagram| {
+            let part = codec::decode_part(&it.bytes, CLUSTER);
+            matches!(part, Ok(Some((_, _, Part::Piece(it)))) if it.index == 0)
+        };
         let after = match self.leftover {
             Leftover::Begins(after) => after,
             Leftover::LacksBeginning => {

@@ -12,7 +12,8 @@ use super::ALL;
 use crate::testbed::{CLIENT, State, Testbed, address, host_of, listing};
 use crate::{check_cells, ms, sample};
 
-/// A client stands for this many. Nodes are as many times slower, so calls take as long as at full size.
+/// A client stands for this many. Nodes are as many times slower, so calls take as long as at full
+/// size.
 const SCALE: usize = 20;
 
 /// What a node with an eighth of a core needs for a datagram from a client, and for one to it.
