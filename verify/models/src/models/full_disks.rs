@@ -12,7 +12,7 @@ use biglock::{Message, Outside, ProposeError, SessionRequest};
 
 use crate::harness::{Model, Topic};
 use crate::places;
-use crate::world::{NodeSpec, World, at, await_snapshot, command, message};
+use crate::world::{NodeSpec, World, at, command, message};
 
 const ROOM: Model = Model::about(Topic::Commits, &["figure-3-machine", "lock-4"]);
 
@@ -184,9 +184,8 @@ fn reserve(world: &World) {
         });
     };
     let compact = move |node: &NodeThreads, outside: &mut Outside| {
-        await_snapshot(node, outside)
-            .expect("it runs")
-            .expect("it fits");
+        let asked = node.snapshot(outside, Responder::call(|_, _| ()));
+        (asked.and_then(|()| node.apply_turn(outside))).expect("it runs");
         check_space(node, outside);
     };
     check_space(&node, &mut Outside::claim("start"));

@@ -109,10 +109,14 @@ fn commands_of_mixed_lengths_cross_the_link_once() {
     catch_up(&mut cluster, &[1, 2], 4 * 52_700);
 }
 
+/// Followers would suspect the leader's machine here, and its refusals of their pre-votes would
+/// count as copies. `dead_machine` shows that they elect nobody.
 #[test]
 fn four_followers_share_the_link_of_their_leader() {
     for round_trip in [1, 40, 200] {
-        let mut cluster = Cluster::of(5, link(1.0, SECOND, round_trip), |_| ());
+        let mut cluster = Cluster::of(5, link(1.0, SECOND, round_trip), |it| {
+            it.check_processes = false
+        });
         for _ in 0..2 {
             cluster.propose(100_000);
             catch_up(&mut cluster, &[1, 2, 3, 4], 100_000);
