@@ -3,7 +3,7 @@
 //! | disks without room | situation | a user sees |
 //! |---|---|---|
 //! | all | the cluster has filled them | writes that add data are refused; all else works |
-//! | all | data is then deleted | writes resume |
+//! | all | data is then deleted, even if others have taken the reserve | writes resume |
 //! | none, one, two or all | the leader's or the followers' | a refusal only from two on |
 //! | one | it runs out completely | every write succeeds |
 //! | one | another voter is down | a refusal, which keeps the full node running |
@@ -94,14 +94,19 @@ fn a_full_cluster_refuses_only_the_writes_that_add_data() {
 
 #[test]
 fn writes_resume_after_deletes() {
-    let (mut cluster, keys) = filled();
-    (0..keys).for_each(|key| drop(cluster.write(delete(key)).unwrap()));
-    cluster.until("room", |it| {
-        (it.nodes.values()).all(|node| !node.status().disk.lacks_room)
-    });
-    cluster.pass_seconds(1);
-    assert!(cluster.fill() >= keys / 2);
-    assert_eq!(cluster.running(), ALL);
+    for (free, least_share) in [(None, 2), (TOO_LITTLE, 16)] {
+        let (mut cluster, keys) = filled();
+        if free.is_some() {
+            cluster.limit(ALL, free);
+        }
+        (0..keys).for_each(|key| drop(cluster.write(delete(key)).unwrap()));
+        cluster.until("room", |it| {
+            (it.nodes.values()).all(|node| !node.status().disk.lacks_room)
+        });
+        cluster.pass_seconds(1);
+        assert!(cluster.fill() >= keys / least_share);
+        assert_eq!(cluster.running(), ALL);
+    }
 }
 
 #[test]

@@ -158,11 +158,13 @@ impl NodeState {
 
     /// Whether to take a snapshot before the log has reached its usual limit.
     pub(super) fn wants_early_snapshot(&self) -> bool {
-        // On a disk without even the smallest reserve, an attempt would only endanger the log.
+        // An attempt is useless if not even the space of all data would restore the reserve.
         let (raft, space) = (&self.raft, &self.disk.space);
-        let Some((MIN_RESERVE.., _)) = space.measured else {
+        let data = raft.snapshot_bytes() + raft.bytes_since_snapshot() as u64;
+        let can_help = |(free, _): (u64, u64)| free >= MIN_RESERVE.saturating_sub(data);
+        if !space.measured.is_some_and(can_help) {
             return false;
-        };
+        }
         let (applied, covered) = (raft.applied(), self.covered_index());
         if let Some(awaited) = raft.awaited_snapshot() {
             return covered < awaited && awaited <= applied;
