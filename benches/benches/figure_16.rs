@@ -27,6 +27,6 @@ fn main() {
     );
     let figure = Figure::simulate(seed);
     let plot = Path::new(env!("CARGO_TARGET_TMPDIR")).join("figure-16.svg");
-    std::fs::write(&plot, figure.plot()).expect("a writable target folder");
+    std::fs::write(&plot, figure.plot()).expect("a writable target directory");
     println!("{}\nPlot: {}", figure.table(), plot.display());
 }

@@ -4,10 +4,10 @@
 
 use std::path::Path;
 
+use biglock_benches::election::baseline::MessageBaseline;
+use biglock_benches::election::baseline::hand_offs::HandOffBaseline;
+use biglock_benches::election::baseline::threads::ThreadPerNode;
 use biglock_benches::election::cluster::{Cluster, Setup};
-use biglock_benches::election::floor::MessageFloor;
-use biglock_benches::election::floor::hand_offs::HandOffFloor;
-use biglock_benches::election::floor::threads::ThreadPerNode;
 use biglock_benches::election::hops::{HOPS, measure};
 use biglock_benches::election::{MAX_REJECTED, rejected_note};
 use biglock_benches::support::disk::memory_note;
@@ -94,9 +94,9 @@ fn hand_offs(scratch: &Path, elections: usize) {
                 store: Store::Memory,
             };
             let mut cluster = Cluster::start(setup, scratch);
-            let mut floor = MessageFloor::start(Wire::Udp, nodes, pre_vote);
+            let mut floor = MessageBaseline::start(Wire::Udp, nodes, pre_vote);
             let mut with_threads = ThreadPerNode::start(Wire::Udp, nodes, pre_vote);
-            let with_hand_offs = HandOffFloor::start(nodes, pre_vote);
+            let with_hand_offs = HandOffBaseline::start(nodes, pre_vote);
             let mut samples = [(); 4].map(|()| Vec::new());
             let mut rejected = 0;
             while samples[0].len() < elections {

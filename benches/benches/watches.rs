@@ -37,12 +37,12 @@ struct Cluster {
     writer: KvClient,
     watcher: KvClient,
     _nodes: Vec<Node>,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl Cluster {
     fn start(store: Store, scratch: &Path) -> Cluster {
-        let folder = tempfile::tempdir_in(scratch).expect("a directory");
+        let dir = tempfile::tempdir_in(scratch).expect("a directory");
         let keys = Some(Keys::generate().expect("a key"));
         let transports = [1, 2, 3].map(|id| {
             let mut config = UdpConfig::new(NodeId(id), 1, ([127, 0, 0, 1], 0).into());
@@ -55,7 +55,7 @@ impl Cluster {
             let (state, config) = (KvStore::new(), nodes::long_timeouts(node, 3));
             let transport = transport.with_peers(addresses.clone());
             let transport = transport.with_reader(kv_reader(state.clone()));
-            let storage = nodes::store(store, folder.path(), node);
+            let storage = nodes::store(store, dir.path(), node);
             Node::start(config, storage, transport, state).expect("a node")
         };
         let nodes = Vec::from_iter(transports.into_iter().enumerate().map(start));
@@ -71,7 +71,7 @@ impl Cluster {
             writer,
             watcher,
             _nodes: nodes,
-            _folder: folder,
+            _dir: dir,
         }
     }
 

@@ -1,9 +1,9 @@
 //! Measures election latency, and compares it with a lower bound (the *floor*): the time that the
 //! election's messages take without any Raft logic.
 
+pub mod baseline;
 pub mod benchmarks;
 pub mod cluster;
-pub mod floor;
 pub mod hops;
 pub mod paired;
 pub mod progress;
@@ -20,7 +20,7 @@ pub const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for two kinds of wait: for a dummy message while measuring an election's lower
 /// bound, and for a leader to step down. Exceeding it can fail the whole benchmark, so it is long
 /// enough even for a busy machine.
-const FLOOR_TIMEOUT: Duration = Duration::from_secs(60);
+const BASELINE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How many invalid elections a benchmark tolerates. A busy machine causes a few, but more than
 /// this suggests a bug.

@@ -31,14 +31,14 @@ pub fn run(
     progress: &mut dyn Write,
 ) -> Result<String, String> {
     let scenario = arguments.scenario()?;
-    let folder = arguments.output().unwrap_or_else(|| scratch.into());
+    let dir = arguments.output().unwrap_or_else(|| scratch.into());
     let unwritable = |path: &Path, why| {
         format!(
             "cannot write {}: {why}; choose another --output",
             path.display()
         )
     };
-    fs::create_dir_all(&folder).map_err(|why| unwritable(&folder, why))?;
+    fs::create_dir_all(&dir).map_err(|why| unwritable(&dir, why))?;
     let samples = measure(arguments, &scenario, scratch, progress);
     let samples = samples.map_err(|why| with_suggestion(why, &scenario))?;
     let results = Results::new(scenario, arguments.workload(), arguments.busy, samples);
@@ -47,7 +47,7 @@ pub fn run(
         ("Plot", "situation.svg", results.plot()),
         ("JSON", "situation.json", results.json()),
     ] {
-        let path = folder.join(file);
+        let path = dir.join(file);
         fs::write(&path, content).map_err(|why| unwritable(&path, why))?;
         text += &format!("{name}: {}\n", path.display());
     }

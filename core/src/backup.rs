@@ -11,16 +11,16 @@
 //! # use std::time::Duration;
 //!
 //! # let temporary = tempfile::tempdir()?;
-//! # let folder = temporary.path();
+//! # let dir = temporary.path();
 //! # let (config, transport) = (Config::new(1, [1]), LocalNetwork::new().transport(1));
 //! # let node = Node::start(config, MemoryStorage::new(), transport, KvStore::new())?;
 //! # node.wait_for_leader(Duration::from_secs(10))?;
 //! node.propose(Command::put("fruit", "apple"))?.wait()?;
-//! backup::save(node.backup()?, folder.join("monday"))?;
+//! backup::save(node.backup()?, dir.join("monday"))?;
 //!
 //! // After the loss of the cluster:
-//! let mut storage = DiskStorage::create(folder.join("node-7"), 7)?;
-//! backup::restore(File::open(folder.join("monday"))?, &mut storage, 7)?;
+//! let mut storage = DiskStorage::create(dir.join("node-7"), 7)?;
+//! backup::restore(File::open(dir.join("monday"))?, &mut storage, 7)?;
 //! let (store, transport) = (KvStore::new(), LocalNetwork::new().transport(7));
 //! let node = Node::start(Config::new(7, [7]), storage, transport, store.clone())?;
 //! # node.wait_for_leader(Duration::from_secs(10))?;

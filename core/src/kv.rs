@@ -48,7 +48,7 @@ use bytes::Bytes;
 pub use command::{Command, NotAReply, Reply};
 
 use self::snapshot::{Frozen, Map};
-use crate::node::wiring::ReuseWatch;
+use crate::node::misconfiguration::ReuseWatch;
 use crate::{Applied, FrozenState, RestoreError, StateMachine, codec};
 
 /// The store. A cheap handle: all clones share the same state. One clone becomes the node's state

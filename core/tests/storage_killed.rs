@@ -12,8 +12,8 @@ use biglock::{
     Snapshot, Storage, Stored, Term, Time,
 };
 
-fn open(folder: &Path) -> DiskStorage {
-    biglock_doubles::open_or_create(folder, 1).unwrap()
+fn open(dir: &Path) -> DiskStorage {
+    biglock_doubles::open_or_create(dir, 1).unwrap()
 }
 
 fn load(storage: &mut DiskStorage) -> Stored {
@@ -57,13 +57,13 @@ fn expected(writes: u64) -> Stored {
     stored
 }
 
-/// The folder in which this program, when started again, writes until it is killed.
+/// The directory in which this program, when started again, writes until it is killed.
 const WRITE_IN: &str = "BIGLOCK_TEST_WRITE_IN";
 /// The test that the second process runs.
 const THIS: &str = "nothing_that_was_written_is_lost_when_the_process_is_killed";
 
-fn write_until_killed(folder: &Path) -> ! {
-    let mut storage = open(folder);
+fn write_until_killed(dir: &Path) -> ! {
+    let mut storage = open(dir);
     let from = load(&mut storage).hard_state.term.0 + 1;
     for number in from..u64::MAX {
         storage
@@ -76,14 +76,14 @@ fn write_until_killed(folder: &Path) -> ! {
 
 #[test]
 fn nothing_that_was_written_is_lost_when_the_process_is_killed() {
-    if let Some(folder) = std::env::var_os(WRITE_IN) {
-        write_until_killed(folder.as_ref());
+    if let Some(dir) = std::env::var_os(WRITE_IN) {
+        write_until_killed(dir.as_ref());
     }
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for round in 0..8 {
         let mut writer = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", THIS, "--nocapture"])
-            .env(WRITE_IN, folder.path())
+            .env(WRITE_IN, dir.path())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
@@ -102,7 +102,7 @@ fn nothing_that_was_written_is_lost_when_the_process_is_killed() {
         writer.wait().unwrap();
         acknowledged = lines.filter_map(number).last().unwrap_or(acknowledged);
 
-        let mut storage = open(folder.path());
+        let mut storage = open(dir.path());
         let found = load(&mut storage);
         let Term(number) = found.hard_state.term;
         assert!(

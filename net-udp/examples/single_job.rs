@@ -26,7 +26,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 /// The cluster number, which separates clusters that share a network.
 const CLUSTER: u64 = 1;
 
-const USAGE: &str = "usage: single_job [init ID FOLDER | ID FOLDER ADDRESS ADDRESS ADDRESS], with \
+const USAGE: &str = "usage: single_job [init ID DIR | ID DIR ADDRESS ADDRESS ADDRESS], with \
                      ID 1 to 3, and the path of a key file in JOB_KEYS";
 
 /// The time between two steps of the job.
@@ -83,19 +83,19 @@ fn bind(id: u64, address: &str) -> Result<UdpTransport> {
 
 /// Creates a node's data directory. This is a step of its own, so that a node whose volume is
 /// missing fails to start instead of starting empty.
-fn create(id: u64, folder: &Path) -> Result {
-    DiskStorage::create(folder, id)?;
+fn create(id: u64, dir: &Path) -> Result {
+    DiskStorage::create(dir, id)?;
     Ok(())
 }
 
-fn run_node(id: u64, folder: &str, transport: UdpTransport, addresses: &[&str]) -> Result {
+fn run_node(id: u64, dir: &str, transport: UdpTransport, addresses: &[&str]) -> Result {
     let mut peers = BTreeMap::new();
     for (peer, address) in (1..).zip(addresses) {
         peers.insert(NodeId(peer), address.parse()?);
     }
     // Store the term on disk, so that fencing tokens keep increasing across restarts. The job needs
     // no replicated state, so the state machine is `()`.
-    let (config, storage) = (Config::new(id, 1..=3), DiskStorage::open(folder, id)?);
+    let (config, storage) = (Config::new(id, 1..=3), DiskStorage::open(dir, id)?);
     serve(&Node::start(
         config,
         storage,
@@ -108,22 +108,17 @@ fn main() -> Result {
     let arguments: Vec<String> = env::args().skip(1).collect();
     match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
         [] => {
-            let folder = env::temp_dir().join(format!("biglock-single-job-{}", process::id()));
-            fs::create_dir(&folder)?;
-            let result = demonstrate(&folder);
-            fs::remove_dir_all(&folder)?;
+            let dir = env::temp_dir().join(format!("biglock-single-job-{}", process::id()));
+            fs::create_dir(&dir)?;
+            let result = demonstrate(&dir);
+            fs::remove_dir_all(&dir)?;
             result
         }
-        ["init", id, folder] => create(id.parse()?, Path::new(folder)),
-        ["--child", id, folder] => run_child(id.parse()?, folder),
-        [id @ ("1" | "2" | "3"), folder, first, second, third] => {
+        ["init", id, dir] => create(id.parse()?, Path::new(dir)),
+        ["--child", id, dir] => run_child(id.parse()?, dir),
+        [id @ ("1" | "2" | "3"), dir, first, second, third] => {
             let (id, addresses) = (id.parse()?, [first, second, third]);
-            run_node(
-                id,
-                folder,
-                bind(id, addresses[id as usize - 1])?,
-                &addresses,
-            )
+            run_node(id, dir, bind(id, addresses[id as usize - 1])?, &addresses)
         }
         _ => Err(USAGE.into()),
     }
@@ -133,7 +128,7 @@ fn main() -> Result {
 
 /// Runs a node as a child of the demonstration. It binds a free port, prints its address for the
 /// parent, and reads the addresses of all three nodes from standard input.
-fn run_child(id: u64, folder: &str) -> Result {
+fn run_child(id: u64, dir: &str) -> Result {
     let transport = bind(id, "127.0.0.1:0")?;
     println!("{}", transport.local_addr());
     let mut addresses = String::new();
@@ -145,7 +140,7 @@ fn run_child(id: u64, folder: &str) -> Result {
     })?;
     run_node(
         id,
-        folder,
+        dir,
         transport,
         &Vec::from_iter(addresses.split_whitespace()),
     )
@@ -169,16 +164,16 @@ struct Demo {
 }
 
 impl Demo {
-    fn start(folder: &Path) -> Result<Demo> {
-        let key_file = folder.join("keys");
+    fn start(dir: &Path) -> Result<Demo> {
+        let key_file = dir.join("keys");
         Keys::create(&key_file)?;
         let (sender, lines) = mpsc::channel();
         let (mut processes, mut addresses) = (BTreeMap::new(), Vec::new());
         for id in 1..=3 {
-            create(id, &folder.join(id.to_string()))?;
+            create(id, &dir.join(id.to_string()))?;
             let mut command = Command::new(env::current_exe()?);
             command.args(["--child", &id.to_string()]);
-            command.arg(folder.join(id.to_string()));
+            command.arg(dir.join(id.to_string()));
             command.env("JOB_KEYS", &key_file);
             let mut child = Process(
                 command
@@ -236,8 +231,8 @@ impl Demo {
     }
 }
 
-fn demonstrate(folder: &Path) -> Result {
-    let mut demo = Demo::start(folder)?;
+fn demonstrate(dir: &Path) -> Result {
+    let mut demo = Demo::start(dir)?;
     let first = demo.watch_job()?;
     println!("killing process {first}: another one continues, with a higher token");
     demo.processes.remove(&first);

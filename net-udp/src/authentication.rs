@@ -24,7 +24,7 @@ pub(crate) mod tickets;
 #[cfg(test)]
 pub(crate) use envelope::OVERHEAD;
 pub(crate) use envelope::{
-    PAYLOAD_START, Refused, is_max_datagram, is_sealed, open, room, seal, seal_in_place,
+    PAYLOAD_START, Refused, capacity, is_max_datagram, is_sealed, open, seal, seal_in_place,
 };
 pub use key_paths::may_be_key;
 pub(crate) use keys::KeyRing;

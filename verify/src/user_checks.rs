@@ -443,10 +443,7 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     let repeat = |row: &ModelRow| {
         let command = layout::command(&format!("cargo interleave {} --exact", row.name));
         let text = format!("To repeat it:\n{command}");
-        if SOURCES
-            .iter()
-            .any(|folder| has_thread_local(Path::new(folder)))
-        {
+        if SOURCES.iter().any(|dir| has_thread_local(Path::new(dir))) {
             return format!("{}\n{text}", layout::wrap(THREAD_LOCALS));
         }
         text

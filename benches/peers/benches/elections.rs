@@ -5,5 +5,5 @@ use std::process::ExitCode;
 use biglock_peers::tables;
 
 fn main() -> ExitCode {
-    tables::elections_and_floors(env!("CARGO_TARGET_TMPDIR").as_ref())
+    tables::elections_and_baselines(env!("CARGO_TARGET_TMPDIR").as_ref())
 }

@@ -98,7 +98,7 @@ pub fn main(scratch: &Path) -> ExitCode {
         println!("{}", shortened(&note));
     }
     let path = scratch.join("counts.txt");
-    fs::write(&path, details).expect("a writable target folder");
+    fs::write(&path, details).expect("a writable target directory");
     println!("\nBy function and by system call: {}", path.display());
     exit_status(failed)
 }

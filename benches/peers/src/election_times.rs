@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use biglock_benches::election::baseline::MessageBaseline;
+use biglock_benches::election::baseline::hand_offs::HandOffBaseline;
 use biglock_benches::election::cluster::{Cluster, Member, Setup};
-use biglock_benches::election::floor::MessageFloor;
-use biglock_benches::election::floor::hand_offs::HandOffFloor;
 use biglock_benches::election::{MAX_REJECTED, Rejected};
 use biglock_benches::support::nodes::{Store, Wire};
 use biglock_benches::support::results::add;
@@ -54,8 +54,8 @@ impl ElectionTimes {
         scratch: &Path,
     ) -> Result<Self, Rejected> {
         let setup = over_udp(nodes, pre_vote, store);
-        let mut floor = MessageFloor::start(Wire::Udp, nodes, pre_vote);
-        let hand_offs = HandOffFloor::start(nodes, pre_vote);
+        let mut floor = MessageBaseline::start(Wire::Udp, nodes, pre_vote);
+        let hand_offs = HandOffBaseline::start(nodes, pre_vote);
         let mut raft_rs = Elections::start(setup, scratch);
         let contestants: [Contestant<'_>; 4] = [
             &mut || Ok(floor.elect().expect("no message is lost").majority),

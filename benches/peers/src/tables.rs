@@ -39,7 +39,7 @@ const UDP: (&str, Start, Start) = (
 );
 
 /// Measures and prints the table of the target `elections`.
-pub fn elections_and_floors(scratch: &Path) -> ExitCode {
+pub fn elections_and_baselines(scratch: &Path) -> ExitCode {
     if has_flag("--list") {
         return ExitCode::SUCCESS;
     }

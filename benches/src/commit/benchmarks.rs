@@ -5,9 +5,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use crate::commit::baseline::CommitBaseline;
 use crate::commit::catch_up::{catch_up, install};
 use crate::commit::cluster::{CommitCluster, Kind, Pace};
-use crate::commit::floor::CommitFloor;
 use crate::commit::large_commands::LargeCluster;
 use crate::support::filter;
 use crate::support::nodes::{Store, Wire};
@@ -105,7 +105,7 @@ fn commits(criterion: &mut Criterion, kind: Kind, scratch: &Path) -> Vec<Commits
             // startup time when it estimates how many iterations fit into a sample.
             let cluster = cluster.get_or_insert_with(|| CommitCluster::start(kind, scratch));
             if in_flight == 1 && !at_once {
-                let floor = floor.get_or_insert_with(|| CommitFloor::start(kind, scratch));
+                let floor = floor.get_or_insert_with(|| CommitBaseline::start(kind, scratch));
                 bencher.iter_custom(|windows| one_by_one(windows, cluster, floor, &mut commits));
                 return;
             }
@@ -126,7 +126,7 @@ fn commits(criterion: &mut Criterion, kind: Kind, scratch: &Path) -> Vec<Commits
 fn one_by_one(
     commands: u64,
     cluster: &CommitCluster,
-    floor: &mut CommitFloor,
+    floor: &mut CommitBaseline,
     record: &mut Commits,
 ) -> Duration {
     let mut all = Duration::ZERO;

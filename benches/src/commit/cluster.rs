@@ -39,7 +39,7 @@ pub enum Pace {
 pub struct CommitCluster {
     nodes: Vec<Node>,
     leader: usize,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl CommitCluster {
@@ -58,10 +58,10 @@ impl CommitCluster {
         storage: Store,
         scratch: &Path,
     ) -> Self {
-        let folder = TempDir::new_in(scratch).expect("a temporary folder");
+        let dir = TempDir::new_in(scratch).expect("a temporary directory");
         let size = transports.len();
         let start = |(node, transport)| {
-            let storage = store(storage, folder.path(), node);
+            let storage = store(storage, dir.path(), node);
             Node::start(long_timeouts(node, size), storage, transport, ()).expect("the node starts")
         };
         let nodes: Vec<Node> = transports.into_iter().enumerate().map(start).collect();
@@ -69,7 +69,7 @@ impl CommitCluster {
         CommitCluster {
             nodes,
             leader,
-            _folder: folder,
+            _dir: dir,
         }
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::election::Election;
-use crate::election::floor::MessageFloor;
+use crate::election::baseline::MessageBaseline;
 use crate::election::paired::PairedElections;
 use crate::support::disk::Disk;
 use crate::support::filter;
@@ -56,7 +56,7 @@ pub fn run(scratch: &Path) {
                 let mut floor = None;
                 bench(&mut group, &format!("{wire} floor"), || {
                     let floor =
-                        floor.get_or_insert_with(|| MessageFloor::start(wire, nodes, pre_vote));
+                        floor.get_or_insert_with(|| MessageBaseline::start(wire, nodes, pre_vote));
                     floor.elect().expect("no message is lost")
                 });
                 drop(floor);

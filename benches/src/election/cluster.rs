@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::election::progress::{Progress, ProgressObserver};
 use crate::election::step_trace::Trace;
-use crate::election::{Election, FLOOR_TIMEOUT, ROUND_TIMEOUT, Rejected};
+use crate::election::{BASELINE_TIMEOUT, Election, ROUND_TIMEOUT, Rejected};
 use crate::support::nodes::{Store, Wire, config, start, store, transports};
 use crate::support::stopwatch::{Moment, SILENCE, now, pause};
 
@@ -89,7 +89,7 @@ pub struct Cluster<M = Node> {
     outside: Outside,
     term: u64,
     leader: Option<usize>,
-    _folder: Option<TempDir>,
+    _dir: Option<TempDir>,
 }
 
 impl Cluster {
@@ -115,7 +115,7 @@ impl Cluster {
         scratch: &Path,
         trace: Option<&Trace>,
     ) -> Cluster {
-        let folder = TempDir::new_in(scratch).expect("a temporary folder");
+        let dir = TempDir::new_in(scratch).expect("a temporary directory");
         let progress = Arc::new(Progress::new(setup.nodes));
         let nodes = transports
             .into_iter()
@@ -133,7 +133,7 @@ impl Cluster {
                 // that, because each leader is replaced before its next heartbeat.
                 config.ordered_succession = false;
                 config.clock = Clock::manual();
-                let storage = store(setup.store, folder.path(), node);
+                let storage = store(setup.store, dir.path(), node);
                 match trace {
                     None => start(config, storage, transport, Arc::new(observer)),
                     Some(trace) => {
@@ -150,7 +150,7 @@ impl Cluster {
             })
             .collect();
         Cluster {
-            _folder: Some(folder),
+            _dir: Some(dir),
             ..Cluster::of(nodes, setup, progress)
         }
     }
@@ -167,7 +167,7 @@ impl<M: Member> Cluster<M> {
             outside: Outside::claim("bench"),
             term: 0,
             leader: None,
-            _folder: None,
+            _dir: None,
         };
         cluster.settle();
         // Run a warm-up election, and ignore its result: it may be invalid just because some
@@ -296,7 +296,7 @@ impl<M: Member> Cluster<M> {
         let leads = |raft: &Raft, _| raft.role().leading().is_some();
         let begin = now();
         while self.read(leader, leads) {
-            let is_late = now().since(begin) > FLOOR_TIMEOUT;
+            let is_late = now().since(begin) > BASELINE_TIMEOUT;
             assert!(!is_late, "the leader does not step down");
             self.pass(leader, longest());
             let passed = now();

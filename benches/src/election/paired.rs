@@ -5,8 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::election::baseline::MessageBaseline;
 use crate::election::cluster::{Cluster, Setup};
-use crate::election::floor::MessageFloor;
 use crate::election::protocol_only::ProtocolOnly;
 use crate::election::{Election, MAX_REJECTED, Rejected};
 use crate::support::disk::Disk;
@@ -28,7 +28,7 @@ enum Kind {
 
 enum Running {
     ProtocolOnly(ProtocolOnly),
-    Cluster(Box<Cluster>, MessageFloor, Option<Box<Disk>>),
+    Cluster(Box<Cluster>, MessageBaseline, Option<Box<Disk>>),
 }
 
 impl PairedElections {
@@ -136,7 +136,7 @@ impl Kind {
                 let disk = (setup.store == Store::Durable)
                     .then(|| Box::new(Disk::open(scratch).expect("a disk")));
                 let cluster = Box::new(Cluster::start(*setup, scratch));
-                let floor = MessageFloor::start(setup.wire, setup.nodes, setup.pre_vote);
+                let floor = MessageBaseline::start(setup.wire, setup.nodes, setup.pre_vote);
                 Running::Cluster(cluster, floor, disk)
             }
         }

@@ -29,7 +29,7 @@ pub(super) struct Description {
     pub(super) cluster: u64,
     pub(super) listen: SocketAddr,
     pub(super) peers: BTreeMap<NodeId, SocketAddr>,
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
 }
 
 /// If this process was started as a child node, runs the node until SIGTERM arrives or the parent
@@ -75,9 +75,9 @@ fn start(description: Description) -> Node {
     let transport = UdpTransport::bind(udp).expect("a socket");
     let storage = match scenario.store {
         Store::Durable => {
-            Box::new(open_or_create(description.folder, config.id.0).expect("a folder"))
+            Box::new(open_or_create(description.dir, config.id.0).expect("a directory"))
         }
-        other => store(other, &description.folder, 0),
+        other => store(other, &description.dir, 0),
     };
     let storage = reporting(storage, scenario.sync);
     Node::start(config, storage, transport, KvStore::new()).expect("the node starts")

@@ -22,7 +22,7 @@ use super::cluster::{Cluster, Write};
 use super::history::{Election, Leader, survivors};
 use super::scenario::Scenario;
 use crate::support::hosts::Hosts;
-use crate::support::nodes::node_folder;
+use crate::support::nodes::node_dir;
 use crate::support::processes::spawn;
 use crate::support::stopwatch::{now, pause};
 
@@ -34,8 +34,8 @@ const PUT: &str = r#"{"key": "a2V5", "value": "dmFsdWU="}"#;
 
 /// The `etcd` binary, if it is in the `PATH`.
 pub fn find() -> Option<PathBuf> {
-    let folders = std::env::var_os("PATH")?;
-    let mut programs = std::env::split_paths(&folders).map(|folder| folder.join("etcd"));
+    let dirs = std::env::var_os("PATH")?;
+    let mut programs = std::env::split_paths(&dirs).map(|dir| dir.join("etcd"));
     programs.find(|program| program.is_file())
 }
 
@@ -79,18 +79,18 @@ pub(super) struct Etcd {
     follower: Arc<AtomicUsize>,
     is_failing_over: Arc<AtomicBool>,
     http: Agent,
-    folder: TempDir,
+    dir: TempDir,
     _ports: Ports,
 }
 
 impl Etcd {
-    /// Starts the nodes, with their files in `folder`. The scenario's maximum election timeout is
+    /// Starts the nodes, with their files in `dir`. The scenario's maximum election timeout is
     /// ignored, because etcd always uses twice the minimum.
     pub(super) fn start(
         program: &Path,
         scenario: &Scenario,
         hosts: Hosts,
-        folder: TempDir,
+        dir: TempDir,
     ) -> Result<Etcd, String> {
         let ports = Ports::reserve(2 * scenario.nodes).map_err(|why| why.to_string())?;
         let (peers, servers) = ports.addresses().split_at(scenario.nodes);
@@ -107,7 +107,7 @@ impl Etcd {
             follower: Arc::default(),
             is_failing_over: Arc::default(),
             http: http.build().into(),
-            folder,
+            dir,
             _ports: ports,
         };
         let processes = (0..scenario.nodes).map(|node| etcd.start_node(node));
@@ -117,7 +117,7 @@ impl Etcd {
 
     fn start_node(&self, node: usize) -> Result<Process, String> {
         let (server, timeouts) = (self.servers[node], self.scenario.timeouts);
-        let data = node_folder(self.folder.path(), node);
+        let data = node_dir(self.dir.path(), node);
         let log = File::create(self.log(node)).map_err(|why| format!("no log for etcd: {why}"))?;
         let mut command = node_command(&self.program, node, &self.peers, server, &data);
         command
@@ -133,7 +133,7 @@ impl Etcd {
     }
 
     fn log(&self, node: usize) -> PathBuf {
-        node_folder(self.folder.path(), node).with_extension("log")
+        node_dir(self.dir.path(), node).with_extension("log")
     }
 
     /// Queries the status of every node except the `failed` leader, and returns the leader that

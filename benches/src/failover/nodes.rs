@@ -18,7 +18,7 @@ use super::history::{Election, Event, History, Leader, survivors};
 use super::relay::{Relay, Route};
 use super::scenario::{Network, Scenario, System};
 use crate::support::hosts::Hosts;
-use crate::support::nodes::node_folder;
+use crate::support::nodes::node_dir;
 use crate::support::processes::{self, child_command};
 use crate::support::stopwatch::{Moment, now, pause};
 
@@ -36,17 +36,13 @@ pub(super) struct Nodes {
     history: History,
     sender: Sender<Report>,
     reports: Receiver<Report>,
-    folder: TempDir,
+    dir: TempDir,
     _ports: Ports,
 }
 
 impl Nodes {
-    /// Starts the nodes, with their files in `folder`.
-    pub(super) fn start(
-        scenario: &Scenario,
-        hosts: Hosts,
-        folder: TempDir,
-    ) -> Result<Nodes, String> {
+    /// Starts the nodes, with their files in `dir`.
+    pub(super) fn start(scenario: &Scenario, hosts: Hosts, dir: TempDir) -> Result<Nodes, String> {
         let is_relayed = scenario.network != Network::default();
         let ports = Ports::reserve(2 * scenario.nodes).map_err(|why| why.to_string())?;
         let route = |(node, pair): (usize, &[SocketAddr])| Route {
@@ -66,7 +62,7 @@ impl Nodes {
             history: History::new(scenario.nodes),
             sender,
             reports,
-            folder,
+            dir,
             _ports: ports,
         };
         let processes = (0..scenario.nodes).map(|node| nodes.start_node(node));
@@ -83,7 +79,7 @@ impl Nodes {
             cluster: self.cluster,
             listen: self.routes[node].listen,
             peers,
-            folder: node_folder(self.folder.path(), node),
+            dir: node_dir(self.dir.path(), node),
         };
         let command = match &self.scenario.system {
             System::Program(program) => program_command(program, &description),
@@ -192,7 +188,7 @@ fn program_command(program: &Path, description: &Description) -> Command {
     let (NodeId(id), listen) = (id(description.node), description.listen);
     let mut command = Command::new(program);
     command
-        .args(node_arguments(id, listen, &peers, &description.folder))
+        .args(node_arguments(id, listen, &peers, &description.dir))
         .args(["--events", "--exit-with-stdin", "--insecure"])
         .arg(format!("--cluster={}", description.cluster))
         .args(description.scenario.flags());

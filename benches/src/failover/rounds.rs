@@ -77,14 +77,14 @@ impl Rounds {
     pub fn start(scenario: &Scenario, scratch: &Path) -> Result<Rounds, String> {
         scenario.failure.check()?;
         end_children_on_signal();
-        let folder = TempDir::new_in(scratch).map_err(|why| format!("no data directory: {why}"))?;
+        let dir = TempDir::new_in(scratch).map_err(|why| format!("no data directory: {why}"))?;
         let hosts = match scenario.failure {
             Failure::Dead => Hosts::of_namespaces(scenario.nodes).map_err(|why| why.to_string())?,
             _ => Hosts::Loopback,
         };
         let mut cluster: Box<dyn Cluster> = match &scenario.system {
-            System::Etcd(program) => Box::new(Etcd::start(program, scenario, hosts, folder)?),
-            _ => Box::new(Nodes::start(scenario, hosts, folder)?),
+            System::Etcd(program) => Box::new(Etcd::start(program, scenario, hosts, dir)?),
+            _ => Box::new(Nodes::start(scenario, hosts, dir)?),
         };
         let first = await_leader(&mut *cluster, scenario, None)?;
         let mut rounds = Rounds {

@@ -13,14 +13,14 @@ use biglock_launcher::Process;
 use tempfile::TempDir;
 
 use super::member::{Member, NODES, Order, POLL, Report};
-use crate::support::nodes::node_folder;
+use crate::support::nodes::node_dir;
 use crate::support::processes::{self, child_command};
 use crate::support::stopwatch::{Moment, now, pause};
 
 /// A cluster on loopback, with its files in a temporary directory.
 pub struct Cluster {
     nodes: Vec<Running>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 struct Running {
@@ -84,22 +84,22 @@ impl Seen {
 }
 
 impl Cluster {
-    /// Starts all nodes in `folder`, waits for a leader, and fills each store with `keys` keys.
+    /// Starts all nodes in `dir`, waits for a leader, and fills each store with `keys` keys.
     ///
     /// # Panics
     /// If a process does not start, or there is no leader within five minutes.
-    pub fn start(folder: TempDir, log_limit: usize, keys: u64) -> Cluster {
+    pub fn start(dir: TempDir, log_limit: usize, keys: u64) -> Cluster {
         let member = |node| Member {
             node,
             id: NodeId(node as u64 + 1),
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
-            folder: folder.path().into(),
+            dir: dir.path().into(),
             log_limit,
             keys,
         };
         let nodes = (0..NODES).map(|node| Running::start(member(node)));
         let nodes = nodes.collect();
-        let mut cluster = Cluster { nodes, folder };
+        let mut cluster = Cluster { nodes, dir };
         for node in 0..NODES {
             cluster.introduce(node);
         }
@@ -143,7 +143,7 @@ impl Cluster {
     /// If that fails.
     pub fn erase(&mut self, node: usize) {
         self.nodes[node].process.end();
-        fs::remove_dir_all(self.folder_of(node)).expect("the folder of a node");
+        fs::remove_dir_all(self.dir_of(node)).expect("the directory of a node");
     }
 
     /// Replaces an [erased](Cluster::erase) node with a new, empty learner. The learner gets a new
@@ -216,7 +216,7 @@ impl Cluster {
         let smallest = Cell::new((u64::MAX, now()));
         self.wait(Duration::from_secs(180), |cluster| {
             let size = (0..NODES)
-                .map(|node| allocated(&cluster.folder_of(node)))
+                .map(|node| allocated(&cluster.dir_of(node)))
                 .sum();
             if size < smallest.get().0 {
                 smallest.set((size, now()));
@@ -278,13 +278,13 @@ impl Cluster {
     }
 
     /// The disk usage of the largest data directory, in bytes.
-    pub fn largest_folder(&self) -> u64 {
-        let sizes = (0..NODES).map(|node| allocated(&self.folder_of(node)));
+    pub fn largest_dir(&self) -> u64 {
+        let sizes = (0..NODES).map(|node| allocated(&self.dir_of(node)));
         sizes.max().unwrap_or_default()
     }
 
-    fn folder_of(&self, node: usize) -> PathBuf {
-        node_folder(self.folder.path(), node)
+    fn dir_of(&self, node: usize) -> PathBuf {
+        node_dir(self.dir.path(), node)
     }
 }
 
@@ -323,8 +323,8 @@ fn memory(process: u32) -> u64 {
     kib.unwrap_or_default() * 1024
 }
 
-/// The disk space allocated to all files under `folder`, in bytes.
-fn allocated(folder: &Path) -> u64 {
+/// The disk space allocated to all files under `dir`, in bytes.
+fn allocated(dir: &Path) -> u64 {
     let size = |entry: fs::DirEntry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => allocated(&entry.path()),
         #[cfg(unix)]
@@ -334,6 +334,6 @@ fn allocated(folder: &Path) -> u64 {
         // The file was deleted after the directory was listed.
         Err(_) => 0,
     };
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.map(size).sum()
 }

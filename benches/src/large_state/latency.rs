@@ -6,8 +6,8 @@ use std::path::Path;
 use super::extent::Extent;
 use super::member::NODES;
 use super::row::{print, print_ratio};
+use crate::commit::baseline::CommitBaseline;
 use crate::commit::cluster::{CommitCluster, Kind, Pace};
-use crate::commit::floor::CommitFloor;
 use crate::election::paired::PairedElections;
 use crate::election::rejected_note;
 use crate::support::nodes::{Store, Wire};
@@ -25,7 +25,7 @@ pub(super) fn commit(extent: Extent, scratch: &Path) {
         store: Store::Durable,
     };
     let cluster = CommitCluster::start(kind, scratch);
-    let mut floor = CommitFloor::start(kind, scratch);
+    let mut floor = CommitBaseline::start(kind, scratch);
     let (mut commits, mut floors, mut round_trips) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..extent.samples {
         commits.push(nanos(cluster.commit(1, Pace::Window(1))));

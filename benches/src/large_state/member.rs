@@ -19,7 +19,7 @@ use biglock_udp::{UdpConfig, UdpTransport};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::support::nodes::{CLUSTER, node_folder};
+use crate::support::nodes::{CLUSTER, node_dir};
 use crate::support::pauses::Pauses;
 use crate::support::processes::{self, report, spawn};
 use crate::support::results::nanos;
@@ -43,7 +43,7 @@ pub struct Member {
     /// The address to listen on. With port 0, the system chooses the port.
     pub listen: SocketAddr,
     /// The directory that contains the directories of all nodes.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// [`Config::snapshot_after_bytes`].
     pub log_limit: usize,
     /// The number of keys that the store is filled with before the measured writes begin. It is 0
@@ -124,7 +124,7 @@ impl Member {
             Config::new(self.id.0, 1..=NODES as u64)
         };
         config.snapshot_after_bytes = self.log_limit;
-        let storage = open_or_create(node_folder(&self.folder, self.node), self.id.0);
+        let storage = open_or_create(node_dir(&self.dir, self.node), self.id.0);
         let storage = storage.expect("a storage");
         let transport = transport.with_peers(peers.into_iter().collect());
         let state = Reporting {

@@ -20,12 +20,12 @@ const BATCH: u64 = 10_000;
 /// number of leader changes from the first election until all nodes have applied the whole log.
 /// Returns 1 if this measurement timed out, and 0 otherwise.
 pub(super) fn measure(extent: Extent, scratch: &Path) -> usize {
-    let folder = TempDir::new_in(scratch).expect("a temporary folder");
+    let dir = TempDir::new_in(scratch).expect("a temporary directory");
     let entries = extent.state / entry(1).size() as u64 / BATCH * BATCH + BATCH;
     for node in 0..NODES {
-        write_log(folder.path(), node, entries);
+        write_log(dir.path(), node, entries);
     }
-    let mut cluster = Cluster::start(folder, 2 * extent.state as usize, 0);
+    let mut cluster = Cluster::start(dir, 2 * extent.state as usize, 0);
     let term = cluster.term();
     let applied = |cluster: &Cluster| {
         (0..NODES).all(|node| cluster.status(node, |status| status.applied_index >= entries))
@@ -54,13 +54,13 @@ fn entry(index: u64) -> Entry {
     }
 }
 
-fn write_log(folder: &Path, node: usize, entries: u64) {
+fn write_log(dir: &Path, node: usize, entries: u64) {
     let outside = Outside::claim("bench");
     let hard = HardState {
         term: Term(1),
         voted_for: Some(NodeId(1)),
     };
-    let mut disk = store(Store::Durable, folder, node);
+    let mut disk = store(Store::Durable, dir, node);
     disk.load(&outside).expect("an empty storage");
     let members = Members::voting((1..=NODES as u64).map(NodeId));
     let founded = Batch::new(hard).with_founders(members);

@@ -31,14 +31,14 @@ fn log_limit(state: u64) -> u64 {
 
 /// Runs all three phases and prints their results. Returns the number of phases that timed out.
 pub(super) fn measure(extent: Extent, scratch: &Path) -> usize {
-    let folder = TempDir::new_in(scratch).expect("a temporary folder");
+    let dir = TempDir::new_in(scratch).expect("a temporary directory");
     let state = extent.state;
     // Set `snapshot_after_bytes` to a sixteenth of the state size. For a state of 1 GiB, this
     // equals the setting's default.
-    let mut cluster = Cluster::start(folder, (state / 16) as usize, state / ENTRY);
+    let mut cluster = Cluster::start(dir, (state / 16) as usize, state / ENTRY);
     let has_snapshots = steady_writes(&mut cluster, extent);
     let steady = cluster.memory_beyond_state() / MIB;
-    let (fastest, in_time) = folder_size(&mut cluster, extent);
+    let (fastest, in_time) = dir_size(&mut cluster, extent);
     let rows = [
         has_snapshots,
         in_time,
@@ -103,7 +103,7 @@ fn commits_during_snapshots(cluster: &Cluster) {
 
 /// Writes as fast as the cluster allows, then prints the disk usage of the largest data directory.
 /// Returns the write throughput in bytes per second, and whether the writes finished in time.
-fn folder_size(cluster: &mut Cluster, extent: Extent) -> (f64, bool) {
+fn dir_size(cluster: &mut Cluster, extent: Extent) -> (f64, bool) {
     let limit = log_limit(extent.state);
     let (from, bytes) = (cluster.committed(), extent.log_limits * limit);
     let begin = now();
@@ -123,8 +123,8 @@ fn folder_size(cluster: &mut Cluster, extent: Extent) -> (f64, bool) {
         print(&what, "too slow");
         return (fastest, false);
     }
-    let folder = cluster.largest_folder() as f64 / (extent.state + limit) as f64;
-    print_ratio(&what, folder);
+    let dir = cluster.largest_dir() as f64 / (extent.state + limit) as f64;
+    print_ratio(&what, dir);
     (fastest, true)
 }
 

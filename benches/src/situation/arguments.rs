@@ -219,5 +219,5 @@ fn time(flag: &str, millis: f64) -> Result<Duration, String> {
 /// Resolves a relative path against the directory in which the user ran Cargo (`$PWD`). The current
 /// directory would be wrong, because Cargo runs a benchmark in its package's directory.
 fn as_typed(path: &Path) -> PathBuf {
-    std::env::var_os("PWD").map_or_else(|| path.into(), |folder| Path::new(&folder).join(path))
+    std::env::var_os("PWD").map_or_else(|| path.into(), |dir| Path::new(&dir).join(path))
 }

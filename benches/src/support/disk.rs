@@ -11,10 +11,10 @@ use tempfile::TempDir;
 
 use crate::support::stopwatch::{SILENCE, now, pause};
 
-/// Returns a warning if `folder` is on an in-memory file system such as tmpfs, where fsync timings
+/// Returns a warning if `dir` is on an in-memory file system such as tmpfs, where fsync timings
 /// are meaningless. Otherwise returns an empty string. The check works only on Linux.
-pub fn memory_note(folder: &Path) -> &'static str {
-    if is_in_memory(folder) {
+pub fn memory_note(dir: &Path) -> &'static str {
+    if is_in_memory(dir) {
         "No fsync reached a disk: the target directory is in memory. Point CARGO_TARGET_DIR at a \
          disk.\n"
     } else {
@@ -23,10 +23,10 @@ pub fn memory_note(folder: &Path) -> &'static str {
 }
 
 #[cfg(target_os = "linux")]
-fn is_in_memory(folder: &Path) -> bool {
+fn is_in_memory(dir: &Path) -> bool {
     const TMPFS: u32 = 0x0102_1994;
     const RAMFS: u32 = 0x8584_58f6;
-    rustix::fs::statfs(folder).is_ok_and(|system| matches!(system.f_type as u32, TMPFS | RAMFS))
+    rustix::fs::statfs(dir).is_ok_and(|system| matches!(system.f_type as u32, TMPFS | RAMFS))
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -41,7 +41,7 @@ pub struct Disk {
     store: DiskStorage,
     outside: Outside,
     term: u64,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 /// The size in bytes of each write to the plain file: one disk sector, which is enough to store a
@@ -88,10 +88,10 @@ impl Disk {
     /// # Panics
     /// If the storage can't be opened.
     pub fn open(scratch: &Path) -> io::Result<Disk> {
-        let folder = TempDir::new_in(scratch)?;
-        let file = RawFile::create(&folder.path().join("raw"))?;
+        let dir = TempDir::new_in(scratch)?;
+        let file = RawFile::create(&dir.path().join("raw"))?;
         let mut store =
-            DiskStorage::create(folder.path().join("store"), NodeId(1)).expect("a new storage");
+            DiskStorage::create(dir.path().join("store"), NodeId(1)).expect("a new storage");
         let outside = Outside::claim("bench");
         store.load(&outside).expect("an empty storage");
         Ok(Disk {
@@ -99,7 +99,7 @@ impl Disk {
             store,
             outside,
             term: 0,
-            _folder: folder,
+            _dir: dir,
         })
     }
 

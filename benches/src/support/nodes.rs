@@ -127,12 +127,12 @@ fn local(network: &LocalNetwork, nodes: usize) -> Vec<Arc<dyn Transport>> {
         .collect()
 }
 
-/// Creates a node's storage. A durable storage gets its own subdirectory of `folder`.
-pub fn store(store: Store, folder: &Path, node: usize) -> Box<dyn Storage> {
+/// Creates a node's storage. A durable storage gets its own subdirectory of `dir`.
+pub fn store(store: Store, dir: &Path, node: usize) -> Box<dyn Storage> {
     match store {
         Store::Memory => Box::new(MemoryStorage::new()),
         Store::Durable => {
-            let storage = open_or_create(node_folder(folder, node), node as u64 + 1);
+            let storage = open_or_create(node_dir(dir, node), node as u64 + 1);
             // Hide the ID that identifies this storage. Otherwise the first leader would register
             // the storage ID of every node, and the messages for that would disturb the measured
             // election.
@@ -148,9 +148,9 @@ pub fn store(store: Store, folder: &Path, node: usize) -> Box<dyn Storage> {
     }
 }
 
-/// The path of a node's data directory within `folder`.
-pub fn node_folder(folder: &Path, node: usize) -> PathBuf {
-    folder.join(format!("node-{}", node + 1))
+/// The path of a node's data directory within `dir`.
+pub fn node_dir(dir: &Path, node: usize) -> PathBuf {
+    dir.join(format!("node-{}", node + 1))
 }
 
 /// Starts a node without a state machine, with an observer of its critical sections.

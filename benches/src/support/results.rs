@@ -144,7 +144,7 @@ pub fn save(scratch: &Path, target: &str, measured: &impl Serialize) -> io::Resu
 /// If the file can't be written.
 pub fn save_if_measured(scratch: &Path, target: &str, measured: &[impl Serialize]) {
     if measures() && !measured.is_empty() {
-        save(scratch, target, &measured).expect("a writable target folder");
+        save(scratch, target, &measured).expect("a writable target directory");
     }
 }
 

@@ -223,9 +223,9 @@ fn the_summary_compares_the_floors_of_one_transport() {
             ..Elections::default()
         }
     });
-    let folder = tempfile::tempdir().expect("a folder");
-    save(folder.path(), "elections", &rows).expect("a file");
-    let page = summary::of(folder.path());
+    let dir = tempfile::tempdir().expect("a directory");
+    save(dir.path(), "elections", &rows).expect("a file");
+    let page = summary::of(dir.path());
     assert!(
         matches!(without_ratio(&page)[..], [(row, _)] if row.contains("139.0")),
         "{page}"
@@ -315,16 +315,16 @@ fn repeated_elections_are_counted_below_their_row() {
 
 #[test]
 fn only_files_that_exist_are_named() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (scratch, criterion) = (folder.path(), folder.path().join("elsewhere"));
-    std::fs::create_dir_all(criterion.join("report")).expect("a folder");
-    for (folder, name) in [
+    let dir = tempfile::tempdir().expect("a directory");
+    let (scratch, criterion) = (dir.path(), dir.path().join("elsewhere"));
+    std::fs::create_dir_all(criterion.join("report")).expect("a directory");
+    for (dir, name) in [
         (scratch, "overview.txt"),
         (scratch, "elections.svg"),
         (&criterion.join("report"), "index.html"),
     ] {
         assert!(!existing_files(scratch, Some(&criterion)).contains(name));
-        std::fs::write(folder.join(name), "").expect("a file");
+        std::fs::write(dir.join(name), "").expect("a file");
         assert!(existing_files(scratch, Some(&criterion)).contains(name));
     }
 }

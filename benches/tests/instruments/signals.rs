@@ -15,21 +15,21 @@ use crate::scratch;
 
 /// The environment variable that passes a data directory to the child process. It is set only in
 /// the child, so it also tells a test to act as the benchmark.
-const FOLDER: &str = "BIGLOCK_FOLDER_OF_RUN";
+const DIRECTORY: &str = "BIGLOCK_DIRECTORY_OF_RUN";
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Re-executes the current test in a child process, and waits until the child prints `ready`.
 fn start_run() -> (Process, Lines, TempDir) {
-    let (test, folder) = (
+    let (test, dir) = (
         std::thread::current(),
-        TempDir::new_in(scratch()).expect("a folder"),
+        TempDir::new_in(scratch()).expect("a directory"),
     );
     let mut command = Command::new(env::current_exe().expect("this program"));
     command.args([test.name().expect("a name"), "--exact", "--nocapture"]);
     let (run, output, _) =
-        Process::with_lines(command.env(FOLDER, folder.path())).expect("a process");
+        Process::with_lines(command.env(DIRECTORY, dir.path())).expect("a process");
     output.find(&["ready"], LIMIT);
-    (run, output, folder)
+    (run, output, dir)
 }
 
 /// Starts a cluster if this is the child process that acts as the benchmark, and otherwise returns
@@ -37,7 +37,7 @@ fn start_run() -> (Process, Lines, TempDir) {
 fn cluster_of_run() -> Option<Rounds> {
     let mut scenario = Scenario::new(Failure::Silent, 3);
     scenario.network.round_trip = Duration::from_millis(20);
-    Some(Rounds::start(&scenario, env::var_os(FOLDER)?.as_ref()).expect("a cluster"))
+    Some(Rounds::start(&scenario, env::var_os(DIRECTORY)?.as_ref()).expect("a cluster"))
 }
 
 fn await_end_of_input() {
@@ -55,7 +55,7 @@ fn a_cancelled_run_ends_even_a_stopped_child() {
         return await_end_of_input();
     }
     for signal in [Signal::TERM, Signal::INT] {
-        let (mut run, output, _folder) = start_run();
+        let (mut run, output, _dir) = start_run();
         run.signal(signal).expect("a signal");
         // Wait for the end of the benchmark's output. The suspended `cat` inherited the same pipe,
         // so the output ends only when both processes have exited.
@@ -80,7 +80,7 @@ fn a_pause_during_a_write_is_measured() {
             rounds.samples().stall > nanos(PAUSE / 3)
         }));
     }
-    let (mut run, _output, _folder) = start_run();
+    let (mut run, _output, _dir) = start_run();
     run.signal(Signal::STOP).expect("a signal");
     pause(PAUSE);
     run.signal(Signal::CONT).expect("a signal");

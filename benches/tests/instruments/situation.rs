@@ -71,7 +71,7 @@ fn an_impossible_value_is_named_with_a_remedy() {
 }
 
 #[test]
-fn the_other_timers_follow_the_shortest_timeout() {
+fn the_other_timers_follow_the_minimum_timeout() {
     let timeouts = |line| scenario(line).expect(line).timeouts;
     assert_eq!(timeouts("--bench"), Timeouts::DEFAULT);
     assert_eq!(
@@ -167,15 +167,15 @@ fn the_table_and_the_json_have_the_same_figures() {
 #[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
 fn a_run_with_a_slow_network_and_disk_reports_its_progress_and_writes_both_files() {
     let line = "--failure killed --rounds 1 --seconds 0 --round-trip-ms 10 --sync-ms 15";
-    let (folder, mut progress) = (TempDir::new_in(scratch()).expect("a folder"), Vec::new());
-    let text = run(&parse(line).expect(line), folder.path(), &mut progress).expect("a run");
+    let (dir, mut progress) = (TempDir::new_in(scratch()).expect("a directory"), Vec::new());
+    let text = run(&parse(line).expect(line), dir.path(), &mut progress).expect("a run");
     assert!(
         text.contains("Suggested: --election-timeout-min-ms="),
         "{text}"
     );
     assert!(String::from_utf8_lossy(&progress).contains("failure 1 of 1"));
 
-    let read = |name| fs::read_to_string(folder.path().join(name)).expect(name);
+    let read = |name| fs::read_to_string(dir.path().join(name)).expect(name);
     assert!(read("situation.svg").contains(">outage</text>"));
     let json: Value = serde_json::from_str(&read("situation.json")).expect("JSON");
     // A write takes at least two round trips and one fsync on any machine: 2 × 10 + 15 ms.
@@ -202,7 +202,10 @@ fn a_run_without_a_leader_still_suggests_longer_timeouts() {
     for (line, flag) in [("--sync-ms 2700", "min-ms=8100 "), ("", "min-ms=300 ")] {
         let scenario = scenario(line).expect(line);
         assert!(with_suggestion(error.into(), &scenario).contains(flag));
-        assert_eq!(with_suggestion("no folder".into(), &scenario), "no folder");
+        assert_eq!(
+            with_suggestion("no directory".into(), &scenario),
+            "no directory"
+        );
     }
 }
 
@@ -211,8 +214,8 @@ fn a_run_without_a_leader_still_suggests_longer_timeouts() {
 fn a_run_with_a_custom_workload_also_measures_a_failover() {
     let line =
         "--failure killed --rounds 1 --seconds 1 --round-trip-ms 10 --writers 3 --bytes 4000";
-    let folder = TempDir::new_in(scratch()).expect("a folder");
-    let text = run(&parse(line).expect(line), folder.path(), &mut Vec::new()).expect("a run");
+    let dir = TempDir::new_in(scratch()).expect("a directory");
+    let text = run(&parse(line).expect(line), dir.path(), &mut Vec::new()).expect("a run");
     for part in [
         "writers 3, values of 4000 bytes",
         "in round trips",

@@ -25,16 +25,16 @@ fn read(path: &str) -> String {
     fs::read_to_string(source.join(path)).expect(path)
 }
 
-/// The Rust files in this folder of `src/`, without tests and hidden files.
-fn files_in(folder: &str) -> Vec<String> {
+/// The Rust files in this directory of `src/`, without tests and hidden files.
+fn files_in(dir: &str) -> Vec<String> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut files = Vec::new();
-    for entry in fs::read_dir(source.join(folder)).expect(folder) {
+    for entry in fs::read_dir(source.join(dir)).expect(dir) {
         let name = entry.unwrap().file_name().into_string().unwrap();
         if name.starts_with("tests") || name.starts_with('.') {
             continue;
         }
-        let path = format!("{folder}{name}");
+        let path = format!("{dir}{name}");
         if source.join(&path).is_dir() {
             files.extend(files_in(&format!("{path}/")));
         } else if name.ends_with(".rs") {
@@ -139,7 +139,7 @@ fn the_page_of_the_package_lists_its_files() {
         let exists = files.iter().any(|file| file.starts_with(path));
         assert!(exists, "{path} does not exist");
     }
-    // The two large folders are listed file by file.
+    // The two large directories are listed file by file.
     let is_part = |path: &&str| !["paper/", "extensions/"].contains(path);
     let parts: Vec<&str> = paths.into_iter().filter(is_part).collect();
     for file in files.iter().filter(|file| file.contains('/')) {

@@ -68,11 +68,11 @@ fn create_beside(target: &Path) -> io::Result<NamedTempFile> {
     let path = path::absolute(path)?;
     let mut prefix = path.file_stem().unwrap_or_default().to_owned();
     prefix.push(".");
-    let folder = path.parent().unwrap_or(&path);
+    let dir = path.parent().unwrap_or(&path);
     Builder::new()
         .prefix(&prefix)
         .suffix(".partial")
-        .tempfile_in(folder)
+        .tempfile_in(dir)
 }
 
 /// Makes a complete file durable under the name `target`.
@@ -93,7 +93,7 @@ fn publish(mut partial: NamedTempFile, target: &Path) -> Result<(), BackupError>
     let renamed = renamed.or_else(|_| reserve_and_rename(&path, target));
     renamed.map_err(|why| kept(&path, "create", why))?;
     // The directory may be new too, as after `mkdir -p`.
-    let synced = sync_folder_of(&path).and_then(|()| sync_with_ancestors(target));
+    let synced = sync_dir_of(&path).and_then(|()| sync_with_ancestors(target));
     synced.map_err(|why| kept(target, "fsync the directory of", why))
 }
 
@@ -107,10 +107,10 @@ fn reserve_and_rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to).inspect_err(|_| drop(fs::remove_file(to)))
 }
 
-fn sync_folder_of(file: &Path) -> io::Result<()> {
-    // Windows cannot open a folder like a file.
+fn sync_dir_of(file: &Path) -> io::Result<()> {
+    // Windows cannot open a directory like a file.
     match file.parent().filter(|_| cfg!(unix)) {
-        Some(folder) => File::open(folder)?.sync_all(),
+        Some(dir) => File::open(dir)?.sync_all(),
         None => Ok(()),
     }
 }
@@ -130,9 +130,9 @@ mod tests {
     /// Two writers complete their files at the same moment. One gets the name, and the other one
     /// keeps its file.
     fn race(finish: fn(NamedTempFile, &Path) -> bool) {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for round in 0..50 {
-            let (target, start) = (&folder.path().join(round.to_string()), &Barrier::new(2));
+            let (target, start) = (&dir.path().join(round.to_string()), &Barrier::new(2));
             let files = ["first", "second"].map(|text| {
                 let mut partial = create_beside(target).unwrap();
                 partial.write_all(text.as_bytes()).unwrap();
@@ -168,10 +168,10 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_names_a_missing_folder_fails_at_once() {
-        let folder = tempfile::tempdir().unwrap();
+    fn a_path_that_names_a_missing_directory_fails_at_once() {
+        let dir = tempfile::tempdir().unwrap();
         for path in ["missing/", "missing/backup"] {
-            let error = create_beside(&folder.path().join(path)).unwrap_err();
+            let error = create_beside(&dir.path().join(path)).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::NotFound, "{path}");
         }
     }

@@ -22,7 +22,7 @@ pub(super) fn data(seed: u64, length: usize) -> Bytes {
 /// floating point corrupts this value, and fails the check.
 pub(super) const WIDE: u64 = (1 << 62) + 1;
 
-pub(super) fn founders() -> Members {
+pub(super) fn initial_members() -> Members {
     Members::voting([1, 2, 3].map(NodeId))
 }
 

@@ -38,7 +38,7 @@ const ALL: &str = "`bookmarks` is not cut off: it returns a list of any length";
 ///
 /// | argument | meaning |
 /// |---|---|
-/// | `folder` | an empty directory, in which the check creates subdirectories |
+/// | `dir` | an empty directory, in which the check creates subdirectories |
 /// | `open` | opens or creates the state, with **all its files in the given directory** |
 /// | `command` | returns the n-th command, counting from 0; each must change the contents |
 /// | `contents` | all data of the state, without the bookmarks, in a form that can be compared |
@@ -105,9 +105,9 @@ const ALL: &str = "`bookmarks` is not cut off: it returns a list of any length";
 /// #   }
 /// }
 ///
-/// let folder = tempfile::tempdir()?;
-/// let open = |folder: &Path| Ok(Counter { count: 0, path: folder.join("count") });
-/// let checked = check_state_on_disk(folder.path(), open, |_| "count", |state| state.count);
+/// let dir = tempfile::tempdir()?;
+/// let open = |dir: &Path| Ok(Counter { count: 0, path: dir.join("count") });
+/// let checked = check_state_on_disk(dir.path(), open, |_| "count", |state| state.count);
 /// assert!(checked.unwrap_err().rule.starts_with("every bookmark is kept"));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -115,14 +115,14 @@ const ALL: &str = "`bookmarks` is not cut off: it returns a list of any length";
 /// # Errors
 /// The first rule that the state breaks.
 pub fn check_state_on_disk<M: StateMachine, C: Into<Bytes>, T: PartialEq>(
-    folder: impl AsRef<Path>,
+    dir: impl AsRef<Path>,
     mut open: impl FnMut(&Path) -> Result<M, BoxError>,
     mut command: impl FnMut(u64) -> C,
     mut contents: impl FnMut(&mut M) -> T,
 ) -> Result<(), Violation> {
     let mut subject = Subject {
-        root: folder.as_ref(),
-        folders: 0,
+        root: dir.as_ref(),
+        dirs: 0,
         open: &mut open,
         command: &mut |number| command(number).into(),
         contents: &mut contents,
@@ -139,8 +139,8 @@ pub fn check_state_on_disk<M: StateMachine, C: Into<Bytes>, T: PartialEq>(
 /// The arguments of the check.
 struct Subject<'a, M, T> {
     root: &'a Path,
-    /// The number of folders in `root` so far.
-    folders: u64,
+    /// The number of directories in `root` so far.
+    dirs: u64,
     open: &'a mut dyn FnMut(&Path) -> Result<M, BoxError>,
     command: &'a mut dyn FnMut(u64) -> Bytes,
     contents: &'a mut dyn FnMut(&mut M) -> T,
@@ -149,20 +149,20 @@ struct Subject<'a, M, T> {
 /// A state machine that is open.
 struct Open<M> {
     machine: M,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl<M: StateMachine, T> Subject<'_, M, T> {
     /// Writes `files` into a new directory and opens a state machine there. Also returns the
     /// bookmarks that it has stored.
     fn open(&mut self, files: &Files) -> Checked<(Open<M>, Vec<Bytes>)> {
-        self.folders += 1;
-        let folder = self.root.join(format!("state-{}", self.folders));
-        files.write(&folder).map_err(failed(FILES))?;
-        let mut machine = (self.open)(&folder).map_err(failed(OPENS))?;
+        self.dirs += 1;
+        let dir = self.root.join(format!("state-{}", self.dirs));
+        files.write(&dir).map_err(failed(FILES))?;
+        let mut machine = (self.open)(&dir).map_err(failed(OPENS))?;
         let bookmarks = machine.bookmarks().map_err(failed(OPENS))?;
         let none = || Violation::new(SOME, "it returns `None`, as a state in memory does");
-        Ok((Open { machine, folder }, bookmarks.ok_or_else(none)?))
+        Ok((Open { machine, dir }, bookmarks.ok_or_else(none)?))
     }
 
     /// Opens a new state.
@@ -186,13 +186,13 @@ impl<M: StateMachine, T> Subject<'_, M, T> {
 impl<M> Open<M> {
     /// Copies the files as a process crash would leave them at this moment.
     fn files(&self) -> Checked<Files> {
-        Files::read(&self.folder).map_err(failed(FILES))
+        Files::read(&self.dir).map_err(failed(FILES))
     }
 
-    /// Drops the state machine, and deletes its folder.
+    /// Drops the state machine, and deletes its directory.
     fn delete(self) {
         drop(self.machine);
-        let _ = std::fs::remove_dir_all(self.folder);
+        let _ = std::fs::remove_dir_all(self.dir);
     }
 }
 
@@ -371,10 +371,10 @@ impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
     }
 
     fn restart(&mut self, rule: &'static str) -> Checked {
-        let Open { machine, folder } = self.state.take().expect("it is open");
+        let Open { machine, dir } = self.state.take().expect("it is open");
         drop(machine);
-        let files = Files::read(&folder).map_err(failed(FILES))?;
-        let _ = std::fs::remove_dir_all(folder);
+        let files = Files::read(&dir).map_err(failed(FILES))?;
+        let _ = std::fs::remove_dir_all(dir);
         self.continue_with(&files, rule)
     }
 
@@ -385,13 +385,13 @@ impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
         self.batch(1)?;
         let (first, after_index) = (self.history.commands(), self.index);
         let (before, known) = (self.state().files()?, self.history.len());
-        let folder = self.state().folder.clone();
-        before.reset_times(&folder);
+        let dir = self.state().dir.clone();
+        before.reset_times(&dir);
         self.apply(COMMANDS)?;
         self.replaces = true;
         let bookmark = self.end_batch(COMMANDS, SHORT)?;
         let after = self.state().files()?;
-        let shows_all = before.shows_all_writes(&after, &folder);
+        let shows_all = before.shows_all_writes(&after, &dir);
         self.record(bookmark.clone(), COMMANDS)?;
 
         for name in before.changed(&after) {
@@ -403,7 +403,7 @@ impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
                 let machine = &mut state.machine;
                 self.subject.apply(machine, after_index, first, COMMANDS)?;
                 let end = || without_panic(|| machine.end_batch(&bookmark).map_err(failed(WORKS)));
-                if files::fails_without(&state.folder, name, end).map_err(failed(FILES))? {
+                if files::fails_without(&state.dir, name, end).map_err(failed(FILES))? {
                     let examined = self.examine(&state.files()?, ATOMIC);
                     let step = format!("a failed write to `{}`", name.display());
                     examined.map_err(|why| why.after(&step))?.0.delete();

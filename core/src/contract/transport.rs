@@ -213,7 +213,7 @@ impl Check {
             self.tests(STARTS);
             let started = transport.start(Inbox::new(recorder));
             started.map_err(failed(STARTS))?;
-            transport.members_changed(&self.outside, &samples::founders());
+            transport.members_changed(&self.outside, &samples::initial_members());
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ pub(super) mod log;
 pub(super) mod lost_logs;
 pub(super) mod measures;
 pub(super) mod metrics;
+pub(crate) mod misconfiguration;
 mod stalled_followers;
 pub(super) mod status;
 pub(super) mod trace;
-pub(crate) mod wiring;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::{Inbox, Transport, TransportError};
 use crate::lock::opaque_debug;
 use crate::lock::sync::{Condvar, JoinHandle, Mutex, spawn};
-use crate::node::wiring;
+use crate::node::misconfiguration;
 use crate::{Message, NodeId, Outside};
 
 /// An in-process network for examples, tests and benchmarks. It loses no messages, except those of
@@ -245,7 +245,7 @@ impl Transport for LocalTransport {
         drop(wires);
         if warns {
             tracing::warn!(
-                target: wiring::LOG_TARGET,
+                target: misconfiguration::LOG_TARGET,
                 node = self.id.0,
                 "this node has peers, but is alone on its `LocalNetwork`: create the transports \
                  of all nodes from one network"

@@ -70,8 +70,12 @@ impl StorageError {
     /// Whether a full disk caused this error. Unlike with `is_refusal`, part of the data may have
     /// been written.
     #[doc(hidden)]
-    pub fn lacks_room(&self) -> bool {
-        self.is_refusal || self.source.as_deref().is_some_and(|why| means_no_room(why))
+    pub fn lacks_space(&self) -> bool {
+        self.is_refusal
+            || self
+                .source
+                .as_deref()
+                .is_some_and(|why| means_no_space(why))
     }
 
     /// Creates an error with advice for the operator (`remedy`). The advice can be omitted later,
@@ -142,14 +146,14 @@ impl StorageError {
 
 /// Whether the error or any of its causes reports a full disk, an exceeded quota or a file size
 /// limit.
-pub fn means_no_room(error: &(dyn StdError + 'static)) -> bool {
+pub fn means_no_space(error: &(dyn StdError + 'static)) -> bool {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     match error.downcast_ref::<io::Error>() {
         // Use `get_ref`, because `io::Error::source` skips the wrapped error itself.
         Some(error) => {
             matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
-                || error.get_ref().is_some_and(|inner| means_no_room(inner))
+                || error.get_ref().is_some_and(|inner| means_no_space(inner))
         }
-        None => error.source().is_some_and(means_no_room),
+        None => error.source().is_some_and(means_no_space),
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::source::{root, sources, text_of};
 
-/// The folder of each layer, and the packages of Biglock that it may use.
+/// The directory of each layer, and the packages of Biglock that it may use.
 const LAYERS: &[(&str, &[&str])] = &[
     ("core/base", &[]),
     ("core/lock", &["biglock-base"]),
@@ -96,7 +96,7 @@ fn dependencies(manifest: &str) -> Vec<&str> {
 
 /// The dependencies that this layer must not have.
 fn forbidden<'a>(layer: &str, manifest: &'a str) -> Vec<&'a str> {
-    let (_, lower) = LAYERS.iter().find(|(folder, _)| *folder == layer).unwrap();
+    let (_, lower) = LAYERS.iter().find(|(dir, _)| *dir == layer).unwrap();
     let is_plain = ["core/base", "core/raft"].contains(&layer);
     let mut names = dependencies(manifest);
     names.retain(|name| {
@@ -129,11 +129,11 @@ fn each_kind_of_forbidden_dependency_is_found() {
     assert_eq!(found, ["biglock-lock", "tracing", "parking_lot"]);
 }
 
-/// The folder of the package that has this file.
+/// The directory of the package that has this file.
 fn package_of(file: &Path) -> PathBuf {
     let file = fs::canonicalize(file).unwrap_or_else(|why| panic!("{}: {why}", file.display()));
-    let mut folders = file.ancestors();
-    let package = folders.find(|folder| folder.join("Cargo.toml").exists());
+    let mut dirs = file.ancestors();
+    let package = dirs.find(|dir| dir.join("Cargo.toml").exists());
     package.expect("a package").to_owned()
 }
 

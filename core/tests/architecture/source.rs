@@ -67,24 +67,25 @@ pub fn root() -> PathBuf {
 /// `cargo vendor`.
 const DIRECTORIES: [&str; 6] = [".ci", "benches", "core", "docs", "net-udp", "verify"];
 
-/// The files and folders of the repository, by their paths from the root. A folder ends with `/`.
+/// The files and directories of the repository, by their paths from the root. A directory ends with
+/// `/`.
 fn repository_paths() -> Vec<String> {
-    let (mut paths, mut folders) = (Vec::new(), vec![String::new()]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(root().join(&folder)).expect("a folder") {
+    let (mut paths, mut dirs) = (Vec::new(), vec![String::new()]);
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(root().join(&dir)).expect("a directory") {
             let entry = entry.expect("an entry");
             let name = entry.file_name().to_string_lossy().into_owned();
             // Editors and file managers leave hidden files, which may be no text.
             if name == "target" || name.starts_with('.') && name != ".ci" {
                 continue;
             }
-            let mut path = format!("{folder}{name}");
+            let mut path = format!("{dir}{name}");
             if entry.file_type().expect("a type").is_dir() {
-                if folder.is_empty() && !DIRECTORIES.contains(&name.as_str()) {
+                if dir.is_empty() && !DIRECTORIES.contains(&name.as_str()) {
                     continue;
                 }
                 path.push('/');
-                folders.push(path.clone());
+                dirs.push(path.clone());
             }
             paths.push(path);
         }

@@ -74,7 +74,7 @@ const RULES: &[Rule] = &[
     Rule {
         words: &["try_lock"],
         within: "core/",
-        // The lock of a folder, against a second process. No thread waits for it.
+        // The lock of a directory, against a second process. No thread waits for it.
         except: &["storage/src/disk/file_lock"],
         why: "an attempt to lock adds a second path, which no model checks",
         bad: "if let Some(state) = self.state.try_lock() {}",

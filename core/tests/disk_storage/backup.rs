@@ -13,10 +13,10 @@ use biglock::{
     Config, LocalNetwork, MemoryStorage, Node, NodeId, Outside, SessionReply, SessionRequest,
     Storage, Stored, Term,
 };
-use biglock_doubles::data_folder::{load, open};
+use biglock_doubles::data_dir::{load, open};
 use biglock_doubles::watchdog::start_node;
 
-use crate::folder;
+use crate::dir;
 
 /// The length of the head and of a block, each with its checksum.
 const HEAD: usize = 51;
@@ -53,15 +53,15 @@ fn bytes_of(node: &Node) -> Vec<u8> {
 
 #[test]
 fn a_backup_has_the_state_of_its_beginning_while_later_snapshots_replace_its_file() {
-    let folder = folder();
-    let (node, _) = start(1, open(&folder.path().join("old"), 1));
+    let dir = dir();
+    let (node, _) = start(1, open(&dir.path().join("old"), 1));
     put(&node, "key", vec![1; 200_000]);
     let taken = node.backup().unwrap();
     for byte in 2..5 {
         put(&node, "key", vec![byte; 200_000]);
         node.snapshot().unwrap();
     }
-    let (file, info) = (folder.path().join("backup"), taken.info());
+    let (file, info) = (dir.path().join("backup"), taken.info());
     assert_eq!(backup::save(taken, &file).unwrap(), info);
     let bytes = fs::read(&file).unwrap();
     assert_eq!(bytes.len() as u64, info.length);
@@ -73,7 +73,7 @@ fn a_backup_has_the_state_of_its_beginning_while_later_snapshots_replace_its_fil
     let again = backup::save(node.backup().unwrap(), &file).unwrap_err();
     assert!(again.to_string().contains("already exists"), "{again}");
 
-    let on_disk = open(&folder.path().join("new"), 7);
+    let on_disk = open(&dir.path().join("new"), 7);
     let storages: [Box<dyn Storage>; 2] = [Box::new(on_disk), Box::new(MemoryStorage::new())];
     for mut storage in storages {
         assert_eq!(backup::restore(&*bytes, &mut storage, 7).unwrap(), info);
@@ -90,13 +90,13 @@ fn a_backup_has_the_state_of_its_beginning_while_later_snapshots_replace_its_fil
 fn an_idle_node_replaces_the_damaged_snapshot_that_a_backup_finds() {
     // In the head of the file, and in its last block.
     for place in [|_| 20, |length| length - 10] as [fn(usize) -> usize; 2] {
-        let folder = folder();
-        let (node, _) = start(1, open(folder.path(), 1));
+        let dir = dir();
+        let (node, _) = start(1, open(dir.path(), 1));
         put(&node, "key", vec![1; 200_000]);
         // The other two entries begin the term, and give the cluster its identity.
         node.wait_for_applied(3, Duration::from_secs(60)).unwrap();
         let damaged = node.snapshot().unwrap();
-        let files = fs::read_dir(folder.path()).unwrap();
+        let files = fs::read_dir(dir.path()).unwrap();
         let mut files = files.map(|entry| entry.unwrap().path());
         let is_snapshot = |path: &PathBuf| path.to_str().unwrap().contains("snapshot-");
         let file = files.find(is_snapshot).unwrap();
@@ -119,9 +119,9 @@ fn an_idle_node_replaces_the_damaged_snapshot_that_a_backup_finds() {
 #[test]
 fn each_restored_cluster_has_an_identity_of_its_own() {
     let bytes = backup_of(1);
-    let [first, second] = [folder(), folder()].map(|folder| {
-        backup::restore(&*bytes, &mut open(folder.path(), 1), 1).unwrap();
-        let identity = open(folder.path(), 1).identity(&Outside::claim("test"));
+    let [first, second] = [dir(), dir()].map(|dir| {
+        backup::restore(&*bytes, &mut open(dir.path(), 1), 1).unwrap();
+        let identity = open(dir.path(), 1).identity(&Outside::claim("test"));
         identity.unwrap().unwrap().registry.unwrap().1.cluster
     });
     assert_ne!(first, second);
@@ -146,7 +146,7 @@ fn a_truncated_or_damaged_backup_is_refused_and_leaves_nothing() {
         &sound[HEAD..second],
         &sound[third..],
     ];
-    let folder = folder();
+    let dir = dir();
     for (bytes, why) in [
         (Vec::new(), "truncated in its header"),
         (sound[..third].to_vec(), "truncated, it has 131131 of"),
@@ -162,16 +162,16 @@ fn a_truncated_or_damaged_backup_is_refused_and_leaves_nothing() {
         ),
         ([&sound[..], &[0]].concat(), "has more than"),
     ] {
-        let mut storage = open(&folder.path().join("node"), 1);
+        let mut storage = open(&dir.path().join("node"), 1);
         for error in [
-            backup::save(&*bytes, folder.path().join("copy")).unwrap_err(),
+            backup::save(&*bytes, dir.path().join("copy")).unwrap_err(),
             backup::restore(&*bytes, &mut storage, 1).unwrap_err(),
         ] {
             let is_invalid = matches!(error, BackupError::Invalid(_));
             assert!(is_invalid && error.to_string().contains(why), "{error}");
         }
         assert_eq!(load(&mut storage), Stored::default());
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 }
 
@@ -312,12 +312,12 @@ impl<F: FnMut() -> io::Result<()>> Read for AtEnd<F> {
 
 #[test]
 fn a_complete_backup_is_never_deleted() {
-    let (bytes, folder) = (backup_of(1), folder());
-    let [interrupted, taken] = ["interrupted", "taken"].map(|name| folder.path().join(name));
+    let (bytes, dir) = (backup_of(1), dir());
+    let [interrupted, taken] = ["interrupted", "taken"].map(|name| dir.path().join(name));
     let fails = AtEnd(|| Err(io::Error::other("interrupted")));
     backup::save(bytes.chain(fails), &interrupted).unwrap();
     assert!(fs::read(&interrupted).unwrap() == bytes);
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
 
     let takes_name = AtEnd(|| fs::write(&taken, "another backup"));
     let error = backup::save(bytes.chain(takes_name), &taken).unwrap_err();

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use biglock::kv::Command;
 use biglock::{LocalNetwork, Stopped};
-use biglock_doubles::data_folder::WRITES;
-use biglock_doubles::disk::{FakeDisk, Folder};
+use biglock_doubles::data_dir::WRITES;
+use biglock_doubles::disk::{Directory, FakeDisk};
 use biglock_doubles::manual_time::{settle_cluster, tick};
 
 use member::{MAX_TIMEOUT_MS, Member};

@@ -7,7 +7,7 @@ use biglock::kv::{Command, KvStore};
 use biglock::{Config, LocalNetwork, Node};
 use biglock_doubles::watchdog::start_node;
 
-use crate::folder;
+use crate::dir;
 
 /// How long the test waits for an event before it fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -17,11 +17,11 @@ struct Member {
     state: KvStore,
 }
 
-fn start(network: &LocalNetwork, folder: &Path, id: u64) -> Member {
+fn start(network: &LocalNetwork, dir: &Path, id: u64) -> Member {
     let mut config = Config::new(id, 1..=3);
     // Several snapshots, and little of the log in memory.
     config.snapshot_after_bytes = 30_000;
-    let storage = biglock_doubles::open_or_create(folder.join(id.to_string()), id).unwrap();
+    let storage = biglock_doubles::open_or_create(dir.join(id.to_string()), id).unwrap();
     let state = KvStore::new();
     let node = start_node(config, storage, network.transport(id), state.clone()).unwrap();
     Member { node, state }
@@ -48,8 +48,8 @@ fn put(members: &[Member], away: usize, key: &str, value: &str) {
 
 #[test]
 fn a_node_that_returns_gets_what_it_missed() {
-    let (network, folder) = (LocalNetwork::new(), folder());
-    let start = |id: u64| start(&network, folder.path(), id);
+    let (network, dir) = (LocalNetwork::new(), dir());
+    let start = |id: u64| start(&network, dir.path(), id);
     let mut members: Vec<Member> = (1..=3).map(start).collect();
     // The first election needs all members.
     while members[0].node.read_barrier().is_err() {

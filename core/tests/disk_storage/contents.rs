@@ -8,14 +8,14 @@ use biglock::{
     Batch, Config, DiskStorage, Entry, LocalNetwork, Outside, Payload, SessionRequest, Storage,
     Stored, Term, Time,
 };
-use biglock_doubles::data_folder::{entry, load, open, snapshot, state, vote, write};
+use biglock_doubles::data_dir::{entry, load, open, snapshot, state, vote, write};
 use biglock_doubles::watchdog::start_node;
 
-use crate::{FILE, filled, folder};
+use crate::{FILE, dir, filled};
 
 #[test]
-fn a_new_folder_is_a_new_node() {
-    let temporary = folder();
+fn a_new_directory_is_a_new_node() {
+    let temporary = dir();
     let deep = temporary.path().join("data/of/node-1");
     let mut storage = open(&deep, 1);
     assert_eq!(load(&mut storage), Stored::default());
@@ -23,21 +23,22 @@ fn a_new_folder_is_a_new_node() {
     assert!(deep.join(FILE).is_file());
 }
 
-/// A program that starts a node can check this: a folder that was emptied by mistake looks new too.
+/// A program that starts a node can check this: a directory that was emptied by mistake looks new
+/// too.
 #[test]
-fn a_folder_is_new_until_something_is_written() {
-    let folder = folder();
-    assert!(open(folder.path(), 1).is_new());
-    let mut storage = open(folder.path(), 1);
+fn a_directory_is_new_until_something_is_written() {
+    let dir = dir();
+    assert!(open(dir.path(), 1).is_new());
+    let mut storage = open(dir.path(), 1);
     assert!(storage.is_new(), "nothing was written");
     vote(&mut storage, state(1, Some(1)));
     drop(storage);
-    assert!(!open(folder.path(), 1).is_new());
+    assert!(!open(dir.path(), 1).is_new());
 }
 
-/// A relative path of one component is in the current folder.
+/// A relative path of one component is in the current directory.
 #[test]
-fn a_folder_may_have_a_relative_name() {
+fn a_directory_may_have_a_relative_name() {
     let here = tempfile::Builder::new()
         .prefix("relative-")
         .tempdir_in(".")
@@ -50,24 +51,21 @@ fn a_folder_may_have_a_relative_name() {
 
 #[test]
 fn the_contents_survive_reopening() {
-    let folder = folder();
+    let dir = dir();
     let last = state(u64::MAX, Some(0));
     for hard_state in [state(1, None), state(2, Some(3)), state(7, None), last] {
-        let mut storage = open(folder.path(), 1);
+        let mut storage = open(dir.path(), 1);
         vote(&mut storage, hard_state);
         assert_eq!(load(&mut storage).hard_state, hard_state);
         drop(storage);
-        assert_eq!(load(&mut open(folder.path(), 1)).hard_state, hard_state);
+        assert_eq!(load(&mut open(dir.path(), 1)).hard_state, hard_state);
     }
     // The second of two writes counts, with all its fields.
-    let mut storage = open(folder.path(), 1);
+    let mut storage = open(dir.path(), 1);
     vote(&mut storage, state(8, Some(2)));
     vote(&mut storage, state(9, None));
     drop(storage);
-    assert_eq!(
-        load(&mut open(folder.path(), 1)),
-        Stored::new(state(9, None))
-    );
+    assert_eq!(load(&mut open(dir.path(), 1)), Stored::new(state(9, None)));
 }
 
 #[test]
@@ -97,10 +95,10 @@ fn every_kind_of_entry_comes_back() {
             payload,
         })
         .collect();
-    let folder = folder();
+    let dir = dir();
     let batch = Batch::new(state(9, None)).with_log(1, entries.clone());
-    write(&mut open(folder.path(), 1), &batch);
-    let log = load(&mut open(folder.path(), 1)).log;
+    write(&mut open(dir.path(), 1), &batch);
+    let log = load(&mut open(dir.path(), 1)).log;
     assert_eq!(log, Log::from_iter(entries));
 }
 
@@ -136,15 +134,15 @@ fn each_batch_has_the_defined_effect() {
         now(6).with_log(1_006, commands(6, 4)),
         now(7).with_log(1_006, commands(7, 2)),
     ];
-    let folder = folder();
-    let mut storage = open(folder.path(), 1);
+    let dir = dir();
+    let mut storage = open(dir.path(), 1);
     let mut expected = Stored::default();
     for (number, batch) in batches.iter().enumerate() {
         write(&mut storage, batch);
         expected.apply(batch.clone());
         assert_eq!(load(&mut storage), expected, "batch {number}");
         drop(storage);
-        storage = open(folder.path(), 1);
+        storage = open(dir.path(), 1);
         assert_eq!(load(&mut storage), expected, "batch {number}, opened again");
     }
 }
@@ -153,8 +151,8 @@ fn each_batch_has_the_defined_effect() {
 /// and contain snapshots.
 #[test]
 fn random_batches_have_the_defined_effect() {
-    let folder = folder();
-    let mut storage = open(folder.path(), 1);
+    let dir = dir();
+    let mut storage = open(dir.path(), 1);
     let mut expected = Stored::default();
     let mut random = fastrand::Rng::with_seed(1);
     for term in 1..80 {
@@ -179,15 +177,15 @@ fn random_batches_have_the_defined_effect() {
         let found = storage.load(&Outside::claim("test")).ok();
         assert!(found.as_ref() == Some(&expected), "{what}");
         drop(storage);
-        storage = DiskStorage::open(folder.path(), 1).unwrap_or_else(|why| panic!("{what}: {why}"));
+        storage = DiskStorage::open(dir.path(), 1).unwrap_or_else(|why| panic!("{what}: {why}"));
         assert_eq!(load(&mut storage), expected, "{what}, opened again");
     }
 }
 
 #[test]
 fn entries_in_the_snapshot_of_their_batch_are_not_stored() {
-    let folder = folder();
-    let mut storage = open(folder.path(), 1);
+    let dir = dir();
+    let mut storage = open(dir.path(), 1);
     let entries = ["one", "two", "three"].map(|command| entry(1, command));
     let batch = Batch::new(state(1, None))
         .with_snapshot(snapshot(1, 2, "onetwo"))
@@ -195,15 +193,15 @@ fn entries_in_the_snapshot_of_their_batch_are_not_stored() {
     write(&mut storage, &batch);
     drop(storage);
     assert_eq!(
-        Vec::from_iter(load(&mut open(folder.path(), 1)).log.iter()),
+        Vec::from_iter(load(&mut open(dir.path(), 1)).log.iter()),
         [(3, &entry(1, "three"))]
     );
 }
 
 #[test]
 fn a_batch_that_would_leave_a_gap_is_refused() {
-    let folder = filled();
-    let mut storage = open(folder.path(), 1);
+    let dir = filled();
+    let mut storage = open(dir.path(), 1);
     let before = load(&mut storage);
     let now = || Batch::new(state(2, Some(1)));
     for batch in [
@@ -220,11 +218,11 @@ fn a_batch_that_would_leave_a_gap_is_refused() {
 }
 
 #[test]
-fn the_folder_shrinks_after_a_large_snapshot() {
-    let folder = folder();
-    let mut storage = open(folder.path(), 1);
-    let room = || {
-        let files = fs::read_dir(folder.path()).unwrap();
+fn the_directory_shrinks_after_a_large_snapshot() {
+    let dir = dir();
+    let mut storage = open(dir.path(), 1);
+    let space = || {
+        let files = fs::read_dir(dir.path()).unwrap();
         let sizes = files.map(|file| file.unwrap().metadata().unwrap().len());
         sizes.sum::<u64>()
     };
@@ -234,21 +232,21 @@ fn the_folder_shrinks_after_a_large_snapshot() {
     }
     // Waits until the old files are deleted.
     drop(storage);
-    assert!(room() < 2 * (5 << 20), "{}", room());
-    let mut storage = open(folder.path(), 1);
+    assert!(space() < 2 * (5 << 20), "{}", space());
+    let mut storage = open(dir.path(), 1);
     let batch = Batch::new(state(1, None)).with_snapshot(snapshot(1, 6, "small"));
     write(&mut storage, &batch);
     vote(&mut storage, state(2, None));
     drop(storage);
-    assert!(room() < 5 << 20, "{}", room());
+    assert!(space() < 5 << 20, "{}", space());
 }
 
 #[test]
 fn a_node_restarts_in_its_term() {
-    let folder = folder();
+    let dir = dir();
     let start = || {
         let transport = LocalNetwork::new().transport(1);
-        start_node(Config::new(1, [1]), open(folder.path(), 1), transport, ()).unwrap()
+        start_node(Config::new(1, [1]), open(dir.path(), 1), transport, ()).unwrap()
     };
     let timeout = std::time::Duration::from_secs(30);
     let node = start();

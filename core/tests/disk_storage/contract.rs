@@ -17,19 +17,15 @@ use biglock::{
 };
 use biglock_doubles::{HookedStorage, SharedStorage};
 
-use crate::folder;
+use crate::dir;
 
 #[test]
 fn the_storages_of_the_library_pass() {
-    let (folder, memory) = (
-        folder(),
-        [SharedStorage::default(), SharedStorage::default()],
-    );
+    let (dir, memory) = (dir(), [SharedStorage::default(), SharedStorage::default()]);
     check_storage(|| Ok(memory[0].clone())).unwrap();
-    check_storage(|| biglock_doubles::open_or_create(folder.path().join("disk"), 1)).unwrap();
-    check_large_indexes(|| biglock_doubles::open_or_create(folder.path().join("large"), 1))
-        .unwrap();
-    let files = folder.path().join("files");
+    check_storage(|| biglock_doubles::open_or_create(dir.path().join("disk"), 1)).unwrap();
+    check_large_indexes(|| biglock_doubles::open_or_create(dir.path().join("large"), 1)).unwrap();
+    let files = dir.path().join("files");
     check_storage(|| WithSnapshotFiles::open(memory[1].clone(), &files)).unwrap();
 }
 
@@ -40,7 +36,7 @@ enum Fault {
     SavesVotesOnlyWithANewTerm,
     KeepsOldVotes,
     ForgetsTerms,
-    OverwritesFounders,
+    OverwritesInitialMembers,
     LimitsCommands,
     ForgetsTimes,
     ForgetsSessions,
@@ -124,7 +120,7 @@ impl Storage for Faulty {
             SavesVotesOnlyWithANewTerm if new.term == old.term => *new = old,
             KeepsOldVotes => new.voted_for = new.voted_for.or(old.voted_for),
             ForgetsTerms => new.term = old.term,
-            OverwritesFounders => tables.head.founders = Option::None,
+            OverwritesInitialMembers => tables.head.founders = Option::None,
             IgnoresEmptySuffixes => drop(batch.log.take_if(|suffix| suffix.entries.is_empty())),
             ForgetsSnapshots => batch.snapshot = Option::None,
             KeepsTheFirstSnapshot if tables.head.snapshot.is_some() => {
@@ -291,7 +287,11 @@ fn each_wrong_storage_fails_for_its_reason() {
         ),
         (KeepsOldVotes, "the vote of", "without a vote"),
         (ForgetsTerms, "the term of", "a new term"),
-        (OverwritesFounders, "the initial members", "a new term"),
+        (
+            OverwritesInitialMembers,
+            "the initial members",
+            "a new term",
+        ),
         (LimitsCommands, "accepts every batch", "too long"),
         (ForgetsTimes, "unchanged", "of all kinds"),
         (ForgetsSessions, "unchanged", "of all kinds"),
@@ -374,8 +374,8 @@ struct Journal {
 }
 
 impl Journal {
-    fn open(folder: &Path) -> Result<Journal, StorageError> {
-        let path = folder.join("journal");
+    fn open(dir: &Path) -> Result<Journal, StorageError> {
+        let path = dir.join("journal");
         let file = File::options().create(true).append(true).open(&path);
         let (bytes, mut stored) = (fs::read(path).unwrap(), Stored::default());
         let mut rest = &bytes[..];
@@ -408,7 +408,7 @@ impl Storage for Journal {
 
 #[test]
 fn writes_that_happen_only_on_drop_are_found_also_behind_snapshot_files() {
-    let (plain, wrapped) = (folder(), folder());
+    let (plain, wrapped) = (dir(), dir());
     let files = wrapped.path().join("files");
     for checked in [
         check_storage(|| Journal::open(plain.path())),
@@ -422,9 +422,9 @@ fn writes_that_happen_only_on_drop_are_found_also_behind_snapshot_files() {
 #[test]
 fn a_correct_storage_with_a_lock_passes_whether_it_refuses_or_waits() {
     for waits in [false, true] {
-        let (folder, memory) = (folder(), SharedStorage::default());
+        let (dir, memory) = (dir(), SharedStorage::default());
         let checked = check_storage(|| {
-            let lock = File::create(folder.path().join("lock")).unwrap();
+            let lock = File::create(dir.path().join("lock")).unwrap();
             if waits {
                 lock.lock().unwrap()
             } else {

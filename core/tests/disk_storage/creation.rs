@@ -4,37 +4,33 @@ use std::fs;
 use std::path::Path;
 
 use biglock::{Batch, DiskStorage, Members, NodeId};
-use biglock_doubles::data_folder::{WRITES, load, open, refusal, state, write};
+use biglock_doubles::data_dir::{WRITES, load, open, refusal, state, write};
 
-use crate::{FILE, filled, folder};
+use crate::{FILE, dir, filled};
 
 #[test]
 fn a_directory_without_data_is_refused_and_stays_untouched() {
-    let folder = folder();
-    fs::create_dir(folder.path().join("lost+found")).unwrap();
-    for path in [folder.path(), &folder.path().join("missing")] {
+    let dir = dir();
+    fs::create_dir(dir.path().join("lost+found")).unwrap();
+    for path in [dir.path(), &dir.path().join("missing")] {
         let why = refusal(path, 1);
         let (volume, init) = (why.find("volume is mounted"), why.find("biglock init"));
         assert!(volume.is_some() && volume < init, "{why}");
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
-    drop(DiskStorage::create(folder.path(), 1).unwrap());
-    assert!(DiskStorage::open(folder.path(), 1).unwrap().is_new());
+    drop(DiskStorage::create(dir.path(), 1).unwrap());
+    assert!(DiskStorage::open(dir.path(), 1).unwrap().is_new());
 }
 
 #[test]
 fn a_directory_with_data_or_its_remains_is_not_created_again() {
-    let folder = filled();
-    let create = || {
-        DiskStorage::create(folder.path(), 1)
-            .unwrap_err()
-            .to_string()
-    };
+    let dir = filled();
+    let create = || DiskStorage::create(dir.path(), 1).unwrap_err().to_string();
     assert!(create().contains("already has a node's data"));
-    assert_eq!(load(&mut open(folder.path(), 1)).log.last().index, 5);
-    fs::remove_file(folder.path().join(FILE)).unwrap();
+    assert_eq!(load(&mut open(dir.path(), 1)).log.last().index, 5);
+    fs::remove_file(dir.path().join(FILE)).unwrap();
     assert!(create().contains("is missing, but"));
-    assert!(refusal(folder.path(), 1).contains("is missing, but"));
+    assert!(refusal(dir.path(), 1).contains("is missing, but"));
 }
 
 #[cfg(target_os = "linux")]
@@ -67,7 +63,7 @@ fn is_copy(path: &Path) -> bool {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_copy_is_recognised_until_a_batch_or_the_operator_confirms_it() {
-    let (original, [confirmed, deleted]) = (filled(), [folder(), folder()]);
+    let (original, [confirmed, deleted]) = (filled(), [dir(), dir()]);
     if !pass_a_tick() {
         return;
     }
@@ -86,7 +82,7 @@ fn a_copy_is_recognised_until_a_batch_or_the_operator_confirms_it() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_rename_is_no_copy_but_an_earlier_version_written_over_the_files_is() {
-    let (original, saved, parent) = (filled(), folder(), folder());
+    let (original, saved, parent) = (filled(), dir(), dir());
     copy_files(original.path(), saved.path());
     if !pass_a_tick() {
         return;
@@ -101,7 +97,7 @@ fn a_rename_is_no_copy_but_an_earlier_version_written_over_the_files_is() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_copy_of_a_running_node_is_recognised_when_it_is_written_back_after_a_stop() {
-    let (original, saved) = (filled(), folder());
+    let (original, saved) = (filled(), dir());
     let mut storage = open(original.path(), 1);
     copy_files(original.path(), saved.path());
     if !pass_a_tick() {
@@ -121,7 +117,7 @@ fn copies_are_recognised_although_the_place_file_cannot_be_written() {
         return;
     }
     for is_deleted in [false, true] {
-        let (moved, copy) = (folder(), folder());
+        let (moved, copy) = (dir(), dir());
         copy_files(original.path(), moved.path());
         if is_deleted {
             fs::remove_file(moved.path().join("biglock.place")).unwrap();
@@ -143,11 +139,11 @@ fn copies_are_recognised_although_the_place_file_cannot_be_written() {
 
 /// A directory that has been written to, and whose cluster has these voters.
 fn of_cluster(voters: &[u64]) -> tempfile::TempDir {
-    let folder = folder();
+    let dir = dir();
     let members = Members::voting(voters.iter().copied().map(NodeId));
     let batch = Batch::new(state(1, None)).with_founders(members);
-    write(&mut DiskStorage::create(folder.path(), 1).unwrap(), &batch);
-    folder
+    write(&mut DiskStorage::create(dir.path(), 1).unwrap(), &batch);
+    dir
 }
 
 const LOSSES: [fn(&Path); 3] = [
@@ -159,38 +155,38 @@ const LOSSES: [fn(&Path); 3] = [
 #[test]
 fn a_log_without_its_write_numbers_is_in_doubt_until_a_batch_confirms_it() {
     for lose in LOSSES {
-        let folder = of_cluster(&[1, 2, 3]);
-        lose(&folder.path().join(WRITES));
-        write(&mut open(folder.path(), 1), &Batch::new(state(2, None)));
-        assert!(is_copy(folder.path()) && is_copy(folder.path()));
+        let dir = of_cluster(&[1, 2, 3]);
+        lose(&dir.path().join(WRITES));
+        write(&mut open(dir.path(), 1), &Batch::new(state(2, None)));
+        assert!(is_copy(dir.path()) && is_copy(dir.path()));
         let mut batch = Batch::new(state(2, None));
         batch.confirms_copy = true;
-        write(&mut open(folder.path(), 1), &batch);
-        assert!(!is_copy(folder.path()));
+        write(&mut open(dir.path(), 1), &batch);
+        assert!(!is_copy(dir.path()));
     }
 }
 
 #[test]
 fn a_sole_voter_without_its_write_numbers_is_refused_until_the_operator_confirms() {
     for lose in LOSSES {
-        let folder = of_cluster(&[1]);
-        lose(&folder.path().join(WRITES));
+        let dir = of_cluster(&[1]);
+        lose(&dir.path().join(WRITES));
         for _ in 0..2 {
-            let why = DiskStorage::open(folder.path(), 1).unwrap_err().to_string();
+            let why = DiskStorage::open(dir.path(), 1).unwrap_err().to_string();
             assert!(
                 why.contains(WRITES) && why.contains("biglock.place"),
                 "{why}"
             );
         }
-        fs::remove_file(folder.path().join("biglock.place")).unwrap();
-        assert!(!is_copy(folder.path()));
+        fs::remove_file(dir.path().join("biglock.place")).unwrap();
+        assert!(!is_copy(dir.path()));
     }
 }
 
 #[test]
 fn a_creation_that_was_killed_before_the_write_numbers_leaves_no_doubt() {
-    let folder = folder();
-    drop(DiskStorage::create(folder.path(), 1).unwrap());
-    fs::write(folder.path().join(WRITES), "").unwrap();
-    assert!(!is_copy(folder.path()));
+    let dir = dir();
+    drop(DiskStorage::create(dir.path(), 1).unwrap());
+    fs::write(dir.path().join(WRITES), "").unwrap();
+    assert!(!is_copy(dir.path()));
 }

@@ -10,7 +10,7 @@ use biglock::{
     Batch, Clock, DiskStorage, MemoryStorage, NodeId, Outside, SnapshotHead, SnapshotStore,
     Storage, Term, WithSnapshotFiles,
 };
-use biglock_doubles::data_folder::{entry, snapshot, state};
+use biglock_doubles::data_dir::{entry, snapshot, state};
 use biglock_doubles::disk::{FakeDisk, Truncation};
 
 const NORMAL_STEP: u64 = 1000;
@@ -36,12 +36,12 @@ impl Deleting {
         (sizes.long, sizes.long_after_snapshot) = (20_000, 20_000);
         (sizes.freed, sizes.shortest_spare) = (NORMAL_STEP, u64::MAX);
         disk.limit(Some(CAPACITY));
-        let (folder, clock) = (Arc::new(disk.clone()), Clock::manual());
+        let (dir, clock) = (Arc::new(disk.clone()), Clock::manual());
         let mut storage: Box<dyn Storage> = if is_wrapped {
             let log = MemoryStorage::new();
-            Box::new(WithSnapshotFiles::open_in(log, folder, sizes, clock).unwrap())
+            Box::new(WithSnapshotFiles::open_in(log, dir, sizes, clock).unwrap())
         } else {
-            let mut storage = DiskStorage::open_in(folder, NodeId(1), sizes, clock).unwrap();
+            let mut storage = DiskStorage::open_in(dir, NodeId(1), sizes, clock).unwrap();
             storage.start_thread().unwrap();
             Box::new(storage)
         };
@@ -107,7 +107,7 @@ impl Deleting {
     }
 
     fn used_bytes(&self) -> usize {
-        CAPACITY - self.disk.room().unwrap()
+        CAPACITY - self.disk.space().unwrap()
     }
 }
 

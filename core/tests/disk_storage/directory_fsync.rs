@@ -8,8 +8,8 @@ use std::{fmt, io, thread};
 use biglock::disk_parts::Sizes;
 use biglock::{Batch, Clock, DiskStorage, Members, NodeId, Outside, SnapshotHead, Storage, Time};
 use biglock_doubles::cluster::last;
-use biglock_doubles::data_folder::{entry, snapshot, state, write};
-use biglock_doubles::disk::{FakeDisk, File, Folder};
+use biglock_doubles::data_dir::{entry, snapshot, state, write};
+use biglock_doubles::disk::{Directory, FakeDisk, File};
 
 /// A directory that runs a hook just after its next rename.
 #[derive(Default)]
@@ -24,7 +24,7 @@ impl fmt::Debug for Hooked {
     }
 }
 
-impl Folder for Hooked {
+impl Directory for Hooked {
     fn path(&self, name: &str) -> PathBuf {
         self.disk.path(name)
     }
@@ -71,14 +71,14 @@ fn append(index: u64) -> Batch {
 /// A storage with an obsolete segment and a full one. Just after its next rename, another thread
 /// saves a snapshot whose directory fsync fails.
 fn disturbed() -> (DiskStorage, FakeDisk) {
-    let (folder, mut sizes) = (Arc::new(Hooked::default()), Sizes::default());
+    let (dir, mut sizes) = (Arc::new(Hooked::default()), Sizes::default());
     (sizes.long, sizes.long_after_snapshot) = (500, 500);
-    let opened = DiskStorage::open_in(folder.clone(), NodeId(1), sizes, Clock::manual());
+    let opened = DiskStorage::open_in(dir.clone(), NodeId(1), sizes, Clock::manual());
     let mut storage = opened.unwrap();
     write(&mut storage, &append(1));
     write(&mut storage, &append(2).with_snapshot(snapshot(1, 1, "a")));
-    let (store, disk) = (storage.snapshot_store().unwrap(), folder.disk.clone());
-    *folder.hook.lock().unwrap() = Some(Box::new(move || {
+    let (store, disk) = (storage.snapshot_store().unwrap(), dir.disk.clone());
+    *dir.hook.lock().unwrap() = Some(Box::new(move || {
         let head = SnapshotHead {
             last: last(&[1, 1]),
             time: Time::ZERO,
@@ -90,7 +90,7 @@ fn disturbed() -> (DiskStorage, FakeDisk) {
         store.save(&head, &mut |_| Ok(())).unwrap_err();
         disk.fail_after(None);
     }));
-    (storage, folder.disk.clone())
+    (storage, dir.disk.clone())
 }
 
 #[test]

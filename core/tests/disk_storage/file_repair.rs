@@ -10,9 +10,9 @@ use biglock::{
 };
 use biglock_doubles::SharedStorage;
 use biglock_doubles::cluster::append;
-use biglock_doubles::disk::Folder;
+use biglock_doubles::disk::Directory;
 
-use follower::{Directory, Fate, Follower};
+use follower::{Fate, FaultyDirectory, Follower};
 
 const FILES: [&str; 3] = ["log-", "snapshot-", "identity"];
 
@@ -69,7 +69,7 @@ impl StateMachine for State {
 }
 
 /// Deletes a file, and lets the follower find the loss. Attempts are counted from here.
-fn lose(follower: &mut Follower, directory: &Directory, prefix: &str) {
+fn lose(follower: &mut Follower, directory: &FaultyDirectory, prefix: &str) {
     println!("deleting {prefix}");
     assert!(!follower.shows_loss());
     directory.delete(prefix);
@@ -90,9 +90,9 @@ enum Log {
 
 const LOGS: [Log; 4] = [Log::Nothing, Log::Applied, Log::Uncommitted, Log::Both];
 
-fn follower(log: Log, state: State) -> (Follower, Directory) {
+fn follower(log: Log, state: State) -> (Follower, FaultyDirectory) {
     println!("{log:?}");
-    let directory = Directory::default();
+    let directory = FaultyDirectory::default();
     let mut follower = Follower::start(directory.storage(), state).used();
     if matches!(log, Log::Nothing | Log::Uncommitted) {
         follower.scripted.node.snapshot().unwrap();
@@ -103,7 +103,7 @@ fn follower(log: Log, state: State) -> (Follower, Directory) {
     (follower, directory)
 }
 
-fn attempts(directory: &Directory) -> usize {
+fn attempts(directory: &FaultyDirectory) -> usize {
     directory.snapshots().attempts
 }
 
@@ -125,7 +125,7 @@ fn an_idle_node_repairs_its_files_at_once() {
 
 #[test]
 fn a_log_of_which_nothing_is_applied_is_saved_too() {
-    let directory = Directory::default();
+    let directory = FaultyDirectory::default();
     let mut follower = Follower::start(directory.storage(), State::default());
     (0..3).for_each(|_| follower.send(0));
     lose(&mut follower, &directory, "log-");
@@ -207,14 +207,14 @@ fn a_repair_whose_snapshot_fails_is_retried() {
 }
 
 #[test]
-fn a_repair_without_room_also_waits_for_the_pause_of_a_full_disk() {
+fn a_repair_without_space_also_waits_for_the_pause_of_a_full_disk() {
     for is_state_full in [false, true] {
         let state = State::default();
         let (mut follower, directory) = follower(Log::Applied, state.clone());
         if is_state_full {
             *state.snapshot_error.lock().unwrap() = Some(io::ErrorKind::StorageFull);
         } else {
-            directory.snapshots().fate = Some(Fate::NoRoom);
+            directory.snapshots().fate = Some(Fate::NoSpace);
         }
         lose(&mut follower, &directory, "snapshot-");
         follower.pass_seconds(3 * PAUSE);
@@ -282,8 +282,8 @@ fn a_job_that_keeps_deleting_lengthens_the_pause_until_it_ends() {
 #[test]
 #[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn no_repair_begins_while_the_directory_of_the_snapshots_is_missing() {
-    let (folder, state) = (crate::folder(), State::default());
-    let path = folder.path().join("snapshots");
+    let (dir, state) = (crate::dir(), State::default());
+    let path = dir.path().join("snapshots");
     let storage = WithSnapshotFiles::open(SharedStorage::default(), &path).unwrap();
     let mut follower = Follower::start(storage, state.clone()).used();
     fs::remove_dir_all(&path).unwrap();

@@ -1,6 +1,6 @@
 //! A cluster whose disks fill up. Each row of the table is a test.
 //!
-//! | disks without room | situation | a user sees |
+//! | disks without space | situation | a user sees |
 //! |---|---|---|
 //! | all | the cluster has filled them | writes that add data are refused; all else works |
 //! | all | data is then deleted | writes resume |
@@ -18,7 +18,7 @@
 //! | all | the cluster is idle, with a pending timer | no further snapshots |
 //! | all | a typed service with a timer | its own choice of commands; the timer fires |
 //! | all | the storage cannot tell its free space | a refusal after a failed snapshot |
-//! | two or all | nodes without a `growth_check` | they count as having room |
+//! | two or all | nodes without a `growth_check` | they count as having space |
 //!
 //! `net-udp/tests/client/full_disk.rs` covers remote clients.
 
@@ -96,7 +96,7 @@ fn a_full_cluster_refuses_only_the_writes_that_add_data() {
 fn writes_resume_after_deletes() {
     let (mut cluster, keys) = filled();
     (0..keys).for_each(|key| drop(cluster.write(delete(key)).unwrap()));
-    cluster.until("room", |it| {
+    cluster.until("space", |it| {
         (it.nodes.values()).all(|node| !node.status().disk.lacks_room)
     });
     cluster.pass_seconds(1);
@@ -105,7 +105,7 @@ fn writes_resume_after_deletes() {
 }
 
 #[test]
-fn writes_are_refused_only_while_a_majority_lacks_room() {
+fn writes_are_refused_only_while_a_majority_lacks_space() {
     let mut cluster = Cluster::new().started();
     for full in [&[][..], &[1], &[2], &[1, 2], &[2, 3], ALL] {
         cluster.limit(full, TOO_LITTLE);
@@ -130,7 +130,7 @@ fn one_disk_that_runs_out_blocks_no_write() {
 }
 
 #[test]
-fn a_voter_that_is_down_does_not_count_as_room() {
+fn a_voter_that_is_down_does_not_count_as_having_space() {
     for full in [1, 2] {
         let mut cluster = Cluster::new().started();
         cluster.stop(3);
@@ -294,12 +294,12 @@ fn without_a_figure_for_free_space_a_failed_snapshot_starts_the_refusals() {
     let keys = cluster.fill();
     assert!(cluster.leader().metrics().disk_abandoned_snapshots > 0);
     (0..keys).for_each(|key| drop(cluster.write(delete(key)).unwrap()));
-    cluster.until("room", |it| it.write(put(0)).is_ok());
+    cluster.until("space", |it| it.write(put(0)).is_ok());
     assert_eq!(cluster.running(), ALL);
 }
 
 #[test]
-fn nodes_without_a_growth_check_count_as_having_room() {
+fn nodes_without_a_growth_check_count_as_having_space() {
     let mut cluster = Cluster::new();
     cluster.machine = Box::new(|id| match id {
         1 => Box::new(KvStore::new()),

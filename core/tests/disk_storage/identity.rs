@@ -1,4 +1,4 @@
-//! The identity of a folder, and nodes that return with another one.
+//! The identity of a directory, and nodes that return with another one.
 
 use std::fs;
 use std::path::Path;
@@ -12,11 +12,11 @@ use biglock::{
     Batch, Clock, Config, DiskStorage, LocalNetwork, NoLeader, Node, NodeId, Outside, Storage,
     StorageError,
 };
-use biglock_doubles::data_folder::{WRITES, open, refusal, state, write};
+use biglock_doubles::data_dir::{WRITES, open, refusal, state, write};
 use biglock_doubles::disk::FakeDisk;
 use biglock_doubles::watchdog::start_node;
 
-use crate::folder;
+use crate::dir;
 use crate::scripted::open_fake;
 
 const FILE: &str = "identity.biglock";
@@ -24,15 +24,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn identity(storage: &mut DiskStorage) -> Result<Identity, StorageError> {
     let identity = storage.identity(&Outside::claim("test"))?;
-    Ok(identity.expect("a folder has an identity"))
+    Ok(identity.expect("a directory has an identity"))
 }
 
 #[test]
-fn a_folder_keeps_its_number_and_the_registry() {
-    let folder = folder();
-    let first = identity(&mut open(folder.path(), 1)).unwrap();
+fn a_directory_keeps_its_number_and_the_registry() {
+    let dir = dir();
+    let first = identity(&mut open(dir.path(), 1)).unwrap();
     assert_eq!(first.registry, None);
-    let mut storage = open(folder.path(), 1);
+    let mut storage = open(dir.path(), 1);
     assert_eq!(identity(&mut storage).unwrap(), first);
 
     let registry = Registry {
@@ -44,7 +44,7 @@ fn a_folder_keeps_its_number_and_the_registry() {
     write(&mut storage, &batch);
     write(&mut storage, &Batch::new(state(2, None)));
     drop(storage);
-    let kept = identity(&mut open(folder.path(), 1)).unwrap();
+    let kept = identity(&mut open(dir.path(), 1)).unwrap();
     assert_eq!(
         (kept.folder, kept.registry),
         (first.folder, Some((3, registry)))
@@ -54,8 +54,8 @@ fn a_folder_keeps_its_number_and_the_registry() {
 #[test]
 fn a_stored_registry_proves_that_the_log_was_lost() {
     for is_registered in [false, true] {
-        let folder = folder();
-        let mut storage = open(folder.path(), 1);
+        let dir = dir();
+        let mut storage = open(dir.path(), 1);
         let registry = Registry {
             cluster: ClusterId(7),
             folders: [(NodeId(1), Some(identity(&mut storage).unwrap().folder))].into(),
@@ -65,28 +65,28 @@ fn a_stored_registry_proves_that_the_log_was_lost() {
         write(&mut storage, &batch);
         drop(storage);
         for name in [crate::FILE, WRITES] {
-            fs::remove_file(folder.path().join(name)).unwrap();
+            fs::remove_file(dir.path().join(name)).unwrap();
         }
-        DiskStorage::open(folder.path(), 1).unwrap_err();
+        DiskStorage::open(dir.path(), 1).unwrap_err();
         if is_registered {
-            let why = refusal(folder.path(), 1);
+            let why = refusal(dir.path(), 1);
             assert!(why.contains(FILE) && why.contains("only copy"), "{why}");
-            assert!(!folder.path().join(crate::FILE).exists());
+            assert!(!dir.path().join(crate::FILE).exists());
         } else {
             // No interrupted creation leaves this file, so it would be refused. It is missing
             // where a file's creation time changes, as under Wine.
-            let _ = fs::remove_file(folder.path().join("biglock.place"));
-            assert!(open(folder.path(), 1).is_new());
+            let _ = fs::remove_file(dir.path().join("biglock.place"));
+            assert!(open(dir.path(), 1).is_new());
         }
     }
 }
 
 #[test]
-fn two_folders_have_different_numbers() {
-    let (one, other) = (folder(), folder());
+fn two_directories_have_different_numbers() {
+    let (one, other) = (dir(), dir());
     let number = |path: &Path| identity(&mut open(path, 1)).unwrap().folder;
     assert_ne!(number(one.path()), number(other.path()));
-    // Like a folder of an earlier release, which has no identity.
+    // Like a directory of an earlier release, which has no identity.
     let before = number(one.path());
     fs::remove_file(one.path().join(FILE)).unwrap();
     assert_ne!(number(one.path()), before);
@@ -94,13 +94,13 @@ fn two_folders_have_different_numbers() {
 
 #[test]
 fn a_damaged_or_foreign_identity_is_refused() {
-    let folder = folder();
-    identity(&mut open(folder.path(), 1)).unwrap();
-    let file = folder.path().join(FILE);
+    let dir = dir();
+    identity(&mut open(dir.path(), 1)).unwrap();
+    let file = dir.path().join(FILE);
     let sound = fs::read(&file).unwrap();
     let refused = |id: u64, bytes: &[u8], words: &str| {
         for has_log in [false, true] {
-            let other = crate::folder();
+            let other = crate::dir();
             let storage = has_log.then(|| open(other.path(), id));
             fs::write(other.path().join(FILE), bytes).unwrap();
             let error = match storage {
@@ -120,9 +120,9 @@ fn a_damaged_or_foreign_identity_is_refused() {
     }
 }
 
-/// A node with its state, in the folder with its number. Node 1 leads, also on a busy machine.
-fn start(network: &LocalNetwork, folder: &Path, id: u64) -> (Node, KvStore) {
-    let storage = biglock_doubles::open_or_create(folder.join(id.to_string()), id).unwrap();
+/// A node with its state, in the directory with its number. Node 1 leads, also on a busy machine.
+fn start(network: &LocalNetwork, dir: &Path, id: u64) -> (Node, KvStore) {
+    let storage = biglock_doubles::open_or_create(dir.join(id.to_string()), id).unwrap();
     let state = KvStore::new();
     let transport = network.transport(id);
     let mut config = Config::new(id, 1..=3);
@@ -146,9 +146,9 @@ fn until(node: &Node, fits: impl Fn(&Node) -> bool) {
 }
 
 #[test]
-fn a_node_that_lost_its_folder_is_refused_and_both_sides_say_why() {
-    let (network, folder) = (LocalNetwork::new(), folder());
-    let start = |id: u64| start(&network, folder.path(), id);
+fn a_node_that_lost_its_directory_is_refused_and_both_sides_say_why() {
+    let (network, dir) = (LocalNetwork::new(), dir());
+    let start = |id: u64| start(&network, dir.path(), id);
     let mut nodes: Vec<(Node, KvStore)> = (1..=3).map(start).collect();
     let leader = nodes[0].0.wait_for_leader(TIMEOUT).unwrap().leader.unwrap();
     let put = |node: &Node, value: &str| {
@@ -159,7 +159,7 @@ fn a_node_that_lost_its_folder_is_refused_and_both_sides_say_why() {
     let leads = leader.0 as usize - 1;
     put(&nodes[leads].0, "value").unwrap();
     let registered = |id: u64| {
-        let file = folder.path().join(id.to_string()).join(FILE);
+        let file = dir.path().join(id.to_string()).join(FILE);
         // With a registry, the file is longer.
         fs::read(file).is_ok_and(|bytes| bytes.len() > 60)
     };
@@ -168,7 +168,7 @@ fn a_node_that_lost_its_folder_is_refused_and_both_sides_say_why() {
     let lost = (leads + 1) % 3;
     let id = lost as u64 + 1;
     nodes[lost].0.shutdown().unwrap();
-    fs::remove_dir_all(folder.path().join(id.to_string())).unwrap();
+    fs::remove_dir_all(dir.path().join(id.to_string())).unwrap();
     nodes[lost] = start(id);
     until(&nodes[lost].0, |node| {
         let Some(NoLeader::Mismatched(all)) = node.status().no_leader else {
@@ -188,11 +188,11 @@ fn a_node_that_lost_its_folder_is_refused_and_both_sides_say_why() {
 }
 
 #[test]
-fn the_seed_of_the_program_decides_no_folder_number_and_no_seal() {
-    let [one, other] = [folder(), folder()].map(|folder| {
+fn the_seed_of_the_program_decides_no_directory_number_and_no_seal() {
+    let [one, other] = [dir(), dir()].map(|dir| {
         fastrand::seed(1);
-        let number = identity(&mut open(folder.path(), 1)).unwrap().folder;
-        let log = fs::read(folder.path().join(crate::FILE)).unwrap();
+        let number = identity(&mut open(dir.path(), 1)).unwrap().folder;
+        let log = fs::read(dir.path().join(crate::FILE)).unwrap();
         (number, log)
     });
     assert_ne!(one.0, other.0);
@@ -221,8 +221,8 @@ fn an_identity_survives_a_kill_then_a_failed_start_then_a_power_failure() {
         for syncs in 0..6 {
             let disk = FakeDisk::new(killed.clone());
             disk.fail_after(Some(syncs));
-            let folder = Arc::new(disk.clone());
-            let opened = DiskStorage::open_in(folder, NodeId(1), Sizes::default(), Clock::manual());
+            let dir = Arc::new(disk.clone());
+            let opened = DiskStorage::open_in(dir, NodeId(1), Sizes::default(), Clock::manual());
             drop(opened.and_then(|mut storage| identity(&mut storage)));
             disk.fail_after(None);
             let used = identity(&mut open_fake(&disk)).unwrap();

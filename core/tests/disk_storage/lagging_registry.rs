@@ -9,7 +9,7 @@ use biglock::{
 };
 use biglock_doubles::HookedStorage;
 use biglock_doubles::cluster::{entries, grants, last, request_vote_with};
-use biglock_doubles::data_folder::{load, write};
+use biglock_doubles::data_dir::{load, write};
 use biglock_doubles::disk::FakeDisk;
 use biglock_doubles::gate::{Gate, gate};
 use biglock_doubles::manual_time::tick;

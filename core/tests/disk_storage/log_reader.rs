@@ -6,10 +6,10 @@ use std::sync::Arc;
 use biglock::raft::{AppendResult, Conflict};
 use biglock::{Batch, Change, Config, DiskStorage, Entry, LogReader, NodeId, Storage};
 use biglock_doubles::cluster::{appended, as_append};
-use biglock_doubles::data_folder::{entry, open, snapshot, state, vote, write};
+use biglock_doubles::data_dir::{entry, open, snapshot, state, vote, write};
 use biglock_doubles::manual_time::tick;
 
-use crate::folder;
+use crate::dir;
 use crate::scripted::Scripted;
 
 fn commands(term: u64, many: u64, size: usize) -> Vec<Entry> {
@@ -40,8 +40,8 @@ fn read(reader: &dyn LogReader, first: u64, last: u64, bytes: usize) -> Vec<Entr
 
 #[test]
 fn it_reads_the_entries_that_count() {
-    let folder = folder();
-    let mut storage = open(folder.path(), 1);
+    let dir = dir();
+    let mut storage = open(dir.path(), 1);
     let reader_before = reader(&mut storage);
     let mut expected: Vec<Entry> = Vec::new();
     for (first, new) in [
@@ -70,14 +70,14 @@ fn it_reads_the_entries_that_count() {
         }
     }
     drop(storage);
-    let mut storage = open(folder.path(), 1);
+    let mut storage = open(dir.path(), 1);
     assert!(read(&*reader(&mut storage), 1, 253, 9_000) == expected);
 }
 
 #[test]
 fn it_keeps_the_covered_entries_that_a_follower_needs() {
-    let folder = folder();
-    let mut storage = open(folder.path(), 1);
+    let dir = dir();
+    let mut storage = open(dir.path(), 1);
     let reader = reader(&mut storage);
     // Long enough for several segments.
     for step in 0..40 {
@@ -99,7 +99,7 @@ fn it_keeps_the_covered_entries_that_a_follower_needs() {
         }
     }
     let segments = || {
-        let files = std::fs::read_dir(folder.path()).unwrap();
+        let files = std::fs::read_dir(dir.path()).unwrap();
         let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
         BTreeSet::from_iter(names.filter(|name| name.starts_with("log-")))
     };
@@ -129,14 +129,14 @@ fn it_keeps_the_covered_entries_that_a_follower_needs() {
 
 /// A node may keep its reader and its snapshot store after its storage was dropped.
 #[test]
-fn it_does_not_keep_the_folder_in_use() {
-    let folder = folder();
-    let mut storage = open(folder.path(), 1);
+fn it_does_not_keep_the_directory_in_use() {
+    let dir = dir();
+    let mut storage = open(dir.path(), 1);
     let (reader, snapshots) = (reader(&mut storage), storage.snapshot_store());
     write(&mut storage, &now(1).with_log(1, commands(1, 3, 3)));
     reader.entries(1, 3, 100).unwrap();
     drop(storage);
-    let mut storage = open(folder.path(), 1);
+    let mut storage = open(dir.path(), 1);
     reader.entries(1, 3, 100).unwrap_err();
     let head = biglock::SnapshotHead {
         last: snapshot(1, 2, "").last,
@@ -151,9 +151,9 @@ fn it_does_not_keep_the_folder_in_use() {
 
 #[test]
 fn entries_from_disk_follow_a_snapshot_that_was_replaced_during_its_transfer() {
-    let (folder, mut config) = (folder(), Config::new(1, [1]));
+    let (dir, mut config) = (dir(), Config::new(1, [1]));
     config.snapshot_after_bytes = 20_000;
-    let leader = Scripted::start(config, open(folder.path(), 1), ());
+    let leader = Scripted::start(config, open(dir.path(), 1), ());
     let put = || drop(leader.node.propose(vec![0; 500]).unwrap().wait().unwrap());
     let prev_index = || {
         leader

@@ -31,35 +31,35 @@ mod tolerated_mistakes;
 use std::path::Path;
 
 use biglock::Batch;
-use biglock_doubles::data_folder::{assert_refused, log_and_snapshot, open, write};
+use biglock_doubles::data_dir::{assert_refused, log_and_snapshot, open, write};
 use biglock_doubles::watchdog;
 use tempfile::TempDir;
 
-/// The log of a folder that was never compacted.
+/// The log of a directory that was never compacted.
 const FILE: &str = "log-000000000001.biglock";
 
-fn folder() -> TempDir {
+fn dir() -> TempDir {
     // A storage has threads of its own.
     watchdog::set_limit(watchdog::LIMIT);
     tempfile::tempdir().unwrap()
 }
 
 /// Writes these batches to the storage of node 1.
-fn fill(folder: &Path, batches: &[Batch]) {
-    let mut storage = open(folder, 1);
+fn fill(dir: &Path, batches: &[Batch]) {
+    let mut storage = open(dir, 1);
     for batch in batches {
         write(&mut storage, batch);
     }
 }
 
-/// A folder with a snapshot up to entry 2, and the entries 3, 4 and 5.
+/// A directory with a snapshot up to entry 2, and the entries 3, 4 and 5.
 fn filled() -> TempDir {
-    let folder = folder();
-    fill(folder.path(), &log_and_snapshot());
-    folder
+    let dir = dir();
+    fill(dir.path(), &log_and_snapshot());
+    dir
 }
 
 #[track_caller]
-fn refused(folder: &Path, parts: &[&str]) {
-    assert_refused(folder, FILE, parts);
+fn refused(dir: &Path, parts: &[&str]) {
+    assert_refused(dir, FILE, parts);
 }

@@ -8,12 +8,12 @@ use biglock::raft::{ClusterId, Marks};
 use biglock::{
     Batch, Clock, Config, DiskStorage, LocalNetwork, NodeId, Position, StartError, Term,
 };
-use biglock_doubles::data_folder::{WRITES, load, open, write};
+use biglock_doubles::data_dir::{WRITES, load, open, write};
 use biglock_doubles::manual_time::{settle, tick};
 use biglock_doubles::watchdog::start_node;
 use biglock_doubles::{HookedStorage, SharedStorage};
 
-use crate::{FILE, filled, folder};
+use crate::{FILE, dir, filled};
 
 const MARKS: &str = "biglock.marks";
 
@@ -42,8 +42,8 @@ fn marks_in(path: &Path) -> Marks {
 
 #[test]
 fn marks_alone_survive_a_restart_without_a_log_record() {
-    let folder = filled();
-    let log = || [FILE, WRITES].map(|name| fs::read(folder.path().join(name)).unwrap());
+    let dir = filled();
+    let log = || [FILE, WRITES].map(|name| fs::read(dir.path().join(name)).unwrap());
     let before = log();
     // The second marks are shorter than the first.
     let shorter = Marks {
@@ -51,65 +51,65 @@ fn marks_alone_survive_a_restart_without_a_log_record() {
         ..Marks::default()
     };
     for marks in [SAMPLE, shorter] {
-        write_marks(folder.path(), marks);
-        assert_eq!(marks_in(folder.path()), marks);
+        write_marks(dir.path(), marks);
+        assert_eq!(marks_in(dir.path()), marks);
     }
     assert!(log() == before);
 }
 
 #[test]
 fn a_damaged_file_counts_as_empty_and_is_rewritten() {
-    let folder = filled();
-    write_marks(folder.path(), SAMPLE);
-    let path = folder.path().join(MARKS);
+    let dir = filled();
+    write_marks(dir.path(), SAMPLE);
+    let path = dir.path().join(MARKS);
     let intact = fs::read(&path).unwrap();
     for at in 0..intact.len() {
         let mut flipped = intact.clone();
         flipped[at] ^= 1;
         for damaged in [&flipped[..], &intact[..at]] {
             fs::write(&path, damaged).unwrap();
-            assert_eq!(marks_in(folder.path()), Marks::default(), "byte {at}");
+            assert_eq!(marks_in(dir.path()), Marks::default(), "byte {at}");
         }
     }
-    write_marks(folder.path(), SAMPLE);
-    assert_eq!(marks_in(folder.path()), SAMPLE);
+    write_marks(dir.path(), SAMPLE);
+    assert_eq!(marks_in(dir.path()), SAMPLE);
 }
 
 /// Windows denies the permission to open a directory, and the storage refuses to start after that.
 #[test]
 #[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn a_file_that_cannot_be_written_fails_no_batch() {
-    let folder = filled();
-    let path = folder.path().join(MARKS);
+    let dir = filled();
+    let path = dir.path().join(MARKS);
     fs::create_dir(&path).unwrap();
-    write_marks(folder.path(), SAMPLE);
-    assert_eq!(marks_in(folder.path()), Marks::default());
+    write_marks(dir.path(), SAMPLE);
+    assert_eq!(marks_in(dir.path()), Marks::default());
     #[cfg(target_os = "linux")]
     {
         // Every write to this device reports a full disk.
         fs::remove_dir(&path).unwrap();
         std::os::unix::fs::symlink("/dev/full", &path).unwrap();
-        write_marks(folder.path(), SAMPLE);
+        write_marks(dir.path(), SAMPLE);
     }
 }
 
 #[cfg(unix)]
 #[test]
 fn a_deleted_file_is_written_again() {
-    let folder = filled();
-    let mut storage = open(folder.path(), 1);
+    let dir = filled();
+    let mut storage = open(dir.path(), 1);
     let mut batch = Batch::new(load(&mut storage).hard_state);
     batch.marks = Some(Box::new(SAMPLE));
     write(&mut storage, &batch);
-    fs::remove_file(folder.path().join(MARKS)).unwrap();
+    fs::remove_file(dir.path().join(MARKS)).unwrap();
     write(&mut storage, &batch);
     drop(storage);
-    assert_eq!(marks_in(folder.path()), SAMPLE);
+    assert_eq!(marks_in(dir.path()), SAMPLE);
 }
 
 #[test]
 fn a_new_directory_drops_the_marks_of_a_former_node() {
-    let (former, new) = (filled(), folder());
+    let (former, new) = (filled(), dir());
     write_marks(former.path(), SAMPLE);
     fs::copy(former.path().join(MARKS), new.path().join(MARKS)).unwrap();
     assert!(DiskStorage::create(new.path(), 1).is_err());

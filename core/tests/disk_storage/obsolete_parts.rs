@@ -8,7 +8,7 @@ use biglock_doubles::cluster::{append, last};
 use biglock_doubles::manual_time::{settle, tick};
 
 use crate::scripted::Scripted;
-use crate::{folder, open};
+use crate::{dir, open};
 
 /// One of the first bytes of a snapshot of three entries.
 fn chunk(offset: u64) -> Body {
@@ -32,11 +32,11 @@ fn chunk(offset: u64) -> Body {
 fn a_part_stays_until_a_snapshot_covers_it() {
     for is_wrapped in [false, true] {
         for (term, own_index) in [(1, 2), (1, 3), (1, 4), (2, 2), (2, 3), (2, 4)] {
-            let (folder, cell) = (folder(), (is_wrapped, term, own_index));
+            let (dir, cell) = (dir(), (is_wrapped, term, own_index));
             let storage: Box<dyn Storage> = if is_wrapped {
-                Box::new(WithSnapshotFiles::open(MemoryStorage::new(), folder.path()).unwrap())
+                Box::new(WithSnapshotFiles::open(MemoryStorage::new(), dir.path()).unwrap())
             } else {
-                Box::new(open(folder.path(), 1))
+                Box::new(open(dir.path(), 1))
             };
             let follower = Scripted::start(Config::new(1, 1..=3), storage, ());
             follower.deliver(1, chunk(0));
@@ -47,7 +47,7 @@ fn a_part_stays_until_a_snapshot_covers_it() {
             follower.deliver(1, chunk(1));
             follower.node.shutdown().unwrap();
 
-            let files = folder.path().read_dir().unwrap();
+            let files = dir.path().read_dir().unwrap();
             let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
             let snapshots = names.filter(|name| name.contains("snapshot-")).count();
             assert_eq!(snapshots, if own_index < 3 { 2 } else { 1 }, "{cell:?}");

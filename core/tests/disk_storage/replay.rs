@@ -3,18 +3,18 @@
 use std::fs;
 use std::sync::Arc;
 
-use biglock::disk_parts::{Folder, Sizes, salvage};
+use biglock::disk_parts::{Directory, Sizes, salvage};
 use biglock::raft::Log;
 use biglock::{
     Batch, Clock, DiskStorage, Entry, NodeId, Payload, SessionRequest, StorageError, Stored, Term,
     Time,
 };
-use biglock_doubles::data_folder::{WRITES, load, open, snapshot, state, write};
+use biglock_doubles::data_dir::{WRITES, load, open, snapshot, state, write};
 use biglock_doubles::disk::FakeDisk;
 use fastrand::Rng;
 use tempfile::TempDir;
 
-use crate::{FILE, folder};
+use crate::{FILE, dir};
 
 /// The memory that does not depend on the length of the log, such as the read buffer.
 const BUFFERS: usize = 200 << 10;
@@ -70,11 +70,11 @@ fn disk_with(batches: impl IntoIterator<Item = Batch>) -> FakeDisk {
 /// Copies the files to a real directory, so that a measurement does not count the fake disk's
 /// memory.
 fn real_copy(disk: &FakeDisk) -> TempDir {
-    let folder = folder();
+    let dir = dir();
     for name in disk.names().unwrap() {
-        fs::write(folder.path().join(&name), disk.content(&name)).unwrap();
+        fs::write(dir.path().join(&name), disk.content(&name)).unwrap();
     }
-    folder
+    dir
 }
 
 fn peak_of(work: impl FnOnce()) -> usize {
@@ -92,8 +92,8 @@ fn a_start_needs_about_as_much_memory_as_the_log_of_a_serving_node() {
     let tiny = [1, 2, 7].map(|per_record| (8_000, per_record, 20));
     let others = [(4_000, 1, 200), (2_000, 1, 900), (2_000, 1, 1_000)];
     for (last, per_record, length) in tiny.into_iter().chain(others) {
-        let folder = real_copy(&disk_with(records(last, per_record, length)));
-        let peak = peak_of(|| assert_eq!(load(&mut open(folder.path(), 1)).log.last().index, last));
+        let dir = real_copy(&disk_with(records(last, per_record, length)));
+        let peak = peak_of(|| assert_eq!(load(&mut open(dir.path(), 1)).log.last().index, last));
         let allowed = allowance(last, length);
         assert!(
             peak <= allowed,
@@ -105,17 +105,17 @@ fn a_start_needs_about_as_much_memory_as_the_log_of_a_serving_node() {
 #[test]
 fn salvage_keeps_small_entries_compactly() {
     let (last, length) = (16_000, 20);
-    let folder = real_copy(&disk_with(records(last, 1, length)));
+    let dir = real_copy(&disk_with(records(last, 1, length)));
     // This damage loses no entry.
-    let mut file = fs::read(folder.path().join(FILE)).unwrap();
+    let mut file = fs::read(dir.path().join(FILE)).unwrap();
     file[0] ^= 1;
-    fs::write(folder.path().join(FILE), file).unwrap();
-    let peak = peak_of(|| drop(salvage(folder.path(), NodeId(1)).unwrap().unwrap()));
+    fs::write(dir.path().join(FILE), file).unwrap();
+    let peak = peak_of(|| drop(salvage(dir.path(), NodeId(1)).unwrap().unwrap()));
     // Writing the new log clones each command, which allocates its reference count.
     let allowed = allowance(last, length) + 24 * last as usize;
     assert!(peak <= allowed, "{peak} > {allowed}");
     let kept = Log::from_iter((1..=last).map(|index| entry(1, index, length)));
-    assert!(load(&mut open(folder.path(), 1)).log == kept);
+    assert!(load(&mut open(dir.path(), 1)).log == kept);
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn a_damaged_segment_is_skipped_if_a_snapshot_and_small_records_replace_it() {
     for batch in [record(1, 2, 1, 5), compact, record(1, 3, 1, 5)] {
         write(&mut storage, &batch);
     }
-    let (expected, folder) = (load(&mut storage), real_copy(&disk));
-    fs::write(folder.path().join(FILE), damaged).unwrap();
-    assert_eq!(load(&mut open(folder.path(), 1)), expected);
+    let (expected, dir) = (load(&mut storage), real_copy(&disk));
+    fs::write(dir.path().join(FILE), damaged).unwrap();
+    assert_eq!(load(&mut open(dir.path(), 1)), expected);
 }

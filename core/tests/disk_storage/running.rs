@@ -1,4 +1,4 @@
-//! Folders that change under a running node.
+//! Directories that change under a running node.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
 use biglock::{Change, Clock, Config, LocalNetwork, Node, NodeId, Outside, Stopped, Storage};
-use biglock_doubles::data_folder::{WRITES, open};
+use biglock_doubles::data_dir::{WRITES, open};
 use biglock_doubles::manual_time::tick;
 use biglock_doubles::watchdog::start_node;
 
-use crate::{FILE, folder};
+use crate::{FILE, dir};
 
 /// How long the test waits for an event before it fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,22 +21,17 @@ fn value() -> String {
     "V".repeat(10_000)
 }
 
-fn start(network: &LocalNetwork, mut config: Config, folder: &Path) -> (Node, KvStore) {
+fn start(network: &LocalNetwork, mut config: Config, dir: &Path) -> (Node, KvStore) {
     // No snapshot is due, but only half of this stays in memory.
     config.snapshot_after_bytes = 200_000;
     let (id, state) = (config.id.0, KvStore::new());
-    let node = start_node(
-        config,
-        open(folder, id),
-        network.transport(id),
-        state.clone(),
-    );
+    let node = start_node(config, open(dir, id), network.transport(id), state.clone());
     (node.unwrap(), state)
 }
 
 /// A cluster of one with more entries than it keeps in memory.
-fn filled(network: &LocalNetwork, folder: &Path) -> Node {
-    let (node, _) = start(network, Config::new(1, [1]), folder);
+fn filled(network: &LocalNetwork, dir: &Path) -> Node {
+    let (node, _) = start(network, Config::new(1, [1]), dir);
     node.wait_for_leader(TIMEOUT).unwrap();
     for key in 0..KEYS {
         let proposal = node.propose(Command::put(key.to_string(), value()));
@@ -46,10 +41,10 @@ fn filled(network: &LocalNetwork, folder: &Path) -> Node {
 }
 
 /// Changes one bit of a value, in the first file whose name begins like this. Returns its path.
-fn flip(folder: &Path, prefix: &str) -> PathBuf {
-    let names = fs::read_dir(folder).unwrap();
+fn flip(dir: &Path, prefix: &str) -> PathBuf {
+    let names = fs::read_dir(dir).unwrap();
     let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    let path = folder.join(names.filter(|name| name.starts_with(prefix)).min().unwrap());
+    let path = dir.join(names.filter(|name| name.starts_with(prefix)).min().unwrap());
     let mut bytes = fs::read(&path).unwrap();
     let at = bytes.windows(100).position(|run| run == [b'V'; 100]);
     bytes[at.unwrap()] ^= 1;
@@ -68,8 +63,8 @@ fn assert_has_all(state: &KvStore) {
 }
 
 /// A new node gets all values, and the leader starts again without the damaged file.
-fn check_replacement(network: &LocalNetwork, leader: Node, folder: &Path, damaged: &Path) {
-    let second = crate::folder();
+fn check_replacement(network: &LocalNetwork, leader: Node, dir: &Path, damaged: &Path) {
+    let second = crate::dir();
     let (learner, state) = start(network, Config::joining(2), second.path());
     let (id, address) = (NodeId(2), String::new());
     leader
@@ -85,36 +80,36 @@ fn check_replacement(network: &LocalNetwork, leader: Node, folder: &Path, damage
     leader.shutdown().unwrap();
     assert!(!damaged.exists());
 
-    let (leader, state) = start(network, Config::new(1, [1]), folder);
+    let (leader, state) = start(network, Config::new(1, [1]), dir);
     leader.wait_for_applied(goal, TIMEOUT).unwrap();
     assert_has_all(&state);
 }
 
 #[test]
 fn a_damaged_log_is_replaced_by_a_snapshot() {
-    let (network, folder) = (LocalNetwork::new(), folder());
-    let leader = filled(&network, folder.path());
-    let damaged = flip(folder.path(), "log-");
-    check_replacement(&network, leader, folder.path(), &damaged);
+    let (network, dir) = (LocalNetwork::new(), dir());
+    let leader = filled(&network, dir.path());
+    let damaged = flip(dir.path(), "log-");
+    check_replacement(&network, leader, dir.path(), &damaged);
 }
 
 #[test]
 fn a_damaged_snapshot_is_replaced_by_a_new_one() {
-    let (network, folder) = (LocalNetwork::new(), folder());
-    let leader = filled(&network, folder.path());
+    let (network, dir) = (LocalNetwork::new(), dir());
+    let leader = filled(&network, dir.path());
     leader.snapshot().unwrap();
-    let damaged = flip(folder.path(), "snapshot-");
-    check_replacement(&network, leader, folder.path(), &damaged);
+    let damaged = flip(dir.path(), "snapshot-");
+    check_replacement(&network, leader, dir.path(), &damaged);
 }
 
 #[test]
 fn a_snapshot_that_cannot_be_restored_stops_the_node_with_file_and_remedy() {
-    let (network, folder) = (LocalNetwork::new(), folder());
-    let node = filled(&network, folder.path());
+    let (network, dir) = (LocalNetwork::new(), dir());
+    let node = filled(&network, dir.path());
     node.snapshot().unwrap();
     node.shutdown().unwrap();
-    let damaged = flip(folder.path(), "snapshot-");
-    let (node, state) = start(&network, Config::new(1, [1]), folder.path());
+    let damaged = flip(dir.path(), "snapshot-");
+    let (node, state) = start(&network, Config::new(1, [1]), dir.path());
     let why = node.wait_until_stopped();
     assert!(matches!(why, Stopped::Storage(_)), "{why}");
     let path = damaged.to_str().unwrap();
@@ -126,16 +121,16 @@ fn a_snapshot_that_cannot_be_restored_stops_the_node_with_file_and_remedy() {
 
 #[test]
 #[cfg_attr(not(unix), ignore = "needs a Unix")]
-fn an_idle_node_stops_if_its_folder_is_deleted() {
-    let folder = folder();
+fn an_idle_node_stops_if_its_directory_is_deleted() {
+    let dir = dir();
     let mut config = Config::joining(1);
     config.clock = Clock::manual();
-    let (node, _) = start(&LocalNetwork::new(), config, folder.path());
-    fs::remove_dir_all(folder.path()).unwrap();
+    let (node, _) = start(&LocalNetwork::new(), config, dir.path());
+    fs::remove_dir_all(dir.path()).unwrap();
     tick(&node, 1000);
     let why = node.wait_until_stopped().to_string();
     for part in [
-        folder.path().to_str().unwrap(),
+        dir.path().to_str().unwrap(),
         "was deleted",
         "remove this node",
     ] {
@@ -153,8 +148,8 @@ fn the_check_fails_only_if_another_process_could_use_the_directory() {
     };
     let deletes = |name| move |data: &Path| fs::remove_file(data.join(name)).unwrap();
     let check = |change: &dyn Fn(&Path)| {
-        let folder = folder();
-        let data = folder.path().join("data");
+        let dir = dir();
+        let data = dir.path().join("data");
         let mut storage = open(&data, 1);
         let store = storage.snapshot_store().unwrap();
         store.check_files().unwrap();
@@ -171,7 +166,7 @@ fn the_check_fails_only_if_another_process_could_use_the_directory() {
 #[test]
 #[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn copies_and_links_are_harmless_until_a_copy_replaces_the_log() {
-    let (data, backup) = (crate::filled(), folder());
+    let (data, backup) = (crate::filled(), dir());
     let mut storage = open(data.path(), 1);
     let (store, monitor) = (storage.snapshot_store().unwrap(), storage.monitor());
     let warns = || {
@@ -193,16 +188,16 @@ fn copies_and_links_are_harmless_until_a_copy_replaces_the_log() {
 /// Until its `exec`, a child process has a copy of each descriptor, and so of each lock.
 #[cfg(unix)]
 #[test]
-fn a_dropped_storage_frees_its_folder_beside_child_processes_and_its_readers() {
+fn a_dropped_storage_frees_its_directory_beside_child_processes_and_its_readers() {
     use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
     use biglock::{MemoryStorage, StorageError, WithSnapshotFiles};
 
-    let (folder, is_done) = (folder(), AtomicBool::new(false));
+    let (dir, is_done) = (dir(), AtomicBool::new(false));
     let mut readers = None;
     let mut reopen = || {
-        let mut disk = biglock_doubles::open_or_create(folder.path().join("disk"), 1)?;
-        let mut files = WithSnapshotFiles::open(MemoryStorage::new(), folder.path().join("files"))?;
+        let mut disk = biglock_doubles::open_or_create(dir.path().join("disk"), 1)?;
+        let mut files = WithSnapshotFiles::open(MemoryStorage::new(), dir.path().join("files"))?;
         let stores = [disk.snapshot_store(), files.snapshot_store()];
         drop(readers.replace((stores, disk.log_reader())));
         Ok::<_, StorageError>(())
@@ -222,19 +217,19 @@ fn a_dropped_storage_frees_its_folder_beside_child_processes_and_its_readers() {
 
 #[cfg(unix)]
 #[test]
-fn new_folders_and_files_are_private_and_existing_ones_stay() {
+fn new_directories_and_files_are_private_and_existing_ones_stay() {
     use std::os::unix::fs::PermissionsExt;
 
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     let set_mode = |path: &Path, mode| fs::set_permissions(path, PermissionsExt::from_mode(mode));
-    let folder = folder();
-    set_mode(folder.path(), 0o755).unwrap();
-    let data = folder.path().join("new/data");
+    let dir = dir();
+    set_mode(dir.path(), 0o755).unwrap();
+    let data = dir.path().join("new/data");
     let node = filled(&LocalNetwork::new(), &data);
     node.snapshot().unwrap();
     node.shutdown().unwrap();
-    let folders = [&data, data.parent().unwrap(), folder.path()];
-    assert_eq!(folders.map(mode), [0o700, 0o700, 0o755]);
+    let dirs = [&data, data.parent().unwrap(), dir.path()];
+    assert_eq!(dirs.map(mode), [0o700, 0o700, 0o755]);
     for entry in fs::read_dir(&data).unwrap() {
         let path = entry.unwrap().path();
         assert_eq!(mode(&path), 0o600, "{}", path.display());

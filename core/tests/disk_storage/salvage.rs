@@ -1,4 +1,4 @@
-//! What is kept of a damaged folder.
+//! What is kept of a damaged directory.
 
 mod generated;
 
@@ -7,9 +7,9 @@ use std::path::Path;
 
 use biglock::disk_parts::salvage;
 use biglock::{Batch, NodeId, Payload};
-use biglock_doubles::data_folder::{WRITES, entry, load, open, refusal, snapshot, state};
+use biglock_doubles::data_dir::{WRITES, entry, load, open, refusal, snapshot, state};
 
-use crate::{FILE, fill, folder};
+use crate::{FILE, dir, fill};
 
 const SNAPSHOT: &str = "snapshot-000000000002-1.biglock";
 
@@ -35,19 +35,19 @@ fn compact(term: u64, index: u64) -> Batch {
 /// Damages these texts. Returns the damaged parts, the last known entry, the end of the snapshot,
 /// and the commands after it.
 fn salvaged(batches: &[Batch], damaged: &[(&str, &str)]) -> (String, u64, u64, String) {
-    let folder = folder();
-    fill(folder.path(), batches);
-    assert!(salvage(folder.path(), NodeId(1)).unwrap().is_none());
+    let dir = dir();
+    fill(dir.path(), batches);
+    assert!(salvage(dir.path(), NodeId(1)).unwrap().is_none());
     for (file, text) in damaged {
-        damage(&folder.path().join(file), text);
+        damage(&dir.path().join(file), text);
     }
-    salvage_damaged(folder.path())
+    salvage_damaged(dir.path())
 }
 
-/// Salvages a folder that is already damaged. Returns the same as [`salvaged`].
-fn salvage_damaged(folder: &Path) -> (String, u64, u64, String) {
-    let report = salvage(folder, NodeId(1)).unwrap().unwrap();
-    let stored = load(&mut open(folder, 1));
+/// Salvages a directory that is already damaged. Returns the same as [`salvaged`].
+fn salvage_damaged(dir: &Path) -> (String, u64, u64, String) {
+    let report = salvage(dir, NodeId(1)).unwrap().unwrap();
+    let stored = load(&mut open(dir, 1));
     assert_eq!(stored.log.last().index, report.kept);
     let commands = stored.log.iter().map(|(_, entry)| match &entry.payload {
         Payload::Command(command) => String::from_utf8_lossy(command),
@@ -92,14 +92,14 @@ fn later_entries_do_not_continue_those_that_a_damaged_record_replaced() {
 fn a_log_file_with_a_wrong_number_allocates_no_false_length() {
     let random = &mut fastrand::Rng::with_seed(1);
     for _ in 0..10 {
-        let (folder, term) = (folder(), random.u64(1..4));
+        let (dir, term) = (dir(), random.u64(1..4));
         let vote = state(term, Some(random.u64(1..4)));
         let write = |index| Batch::new(vote).with_log(index, vec![entry(term, "a")]);
         let batches = Vec::from_iter((1..=6).map(write));
-        fill(folder.path(), &batches);
+        fill(dir.path(), &batches);
         let name = format!("log-{:012}.biglock", random.u64(2..=7));
-        fs::rename(folder.path().join(FILE), folder.path().join(&name)).unwrap();
-        let heap = allocation_counter::measure(|| drop(salvage(folder.path(), NodeId(1))));
+        fs::rename(dir.path().join(FILE), dir.path().join(&name)).unwrap();
+        let heap = allocation_counter::measure(|| drop(salvage(dir.path(), NodeId(1))));
         assert!(heap.bytes_max < 16 << 20, "{name}: {heap:?}");
     }
 }
@@ -167,17 +167,17 @@ fn overwritten_entries_do_not_hide_the_loss_of_their_replacements() {
 /// The log file into which a restart has copied the second write.
 const COPY: &str = "log-000000000002.biglock";
 
-/// A folder whose last write is in two log files, because a power failure rolled `biglock.writes`
-/// back before a restart.
+/// A directory whose last write is in two log files, because a power failure rolled
+/// `biglock.writes` back before a restart.
 fn with_copied_write() -> tempfile::TempDir {
-    let folder = folder();
-    fill(folder.path(), &[log(1, 1, &["one"])]);
-    let outdated = fs::read(folder.path().join(WRITES)).unwrap();
-    fill(folder.path(), &[log(1, 2, &["two"])]);
-    fs::write(folder.path().join(WRITES), outdated).unwrap();
-    fill(folder.path(), &[]);
-    assert!(folder.path().join(COPY).exists());
-    folder
+    let dir = dir();
+    fill(dir.path(), &[log(1, 1, &["one"])]);
+    let outdated = fs::read(dir.path().join(WRITES)).unwrap();
+    fill(dir.path(), &[log(1, 2, &["two"])]);
+    fs::write(dir.path().join(WRITES), outdated).unwrap();
+    fill(dir.path(), &[]);
+    assert!(dir.path().join(COPY).exists());
+    dir
 }
 
 #[test]
@@ -191,15 +191,15 @@ fn a_log_file_is_read_to_its_end_if_no_later_one_has_an_intact_record() {
     ];
     for (number, harm) in harms.into_iter().enumerate() {
         for has_third_file in [false, true] {
-            let folder = with_copied_write();
-            let mut bytes = fs::read(folder.path().join(COPY)).unwrap();
+            let dir = with_copied_write();
+            let mut bytes = fs::read(dir.path().join(COPY)).unwrap();
             harm(&mut bytes);
-            fs::write(folder.path().join(COPY), &bytes).unwrap();
+            fs::write(dir.path().join(COPY), &bytes).unwrap();
             if has_third_file {
-                fs::write(folder.path().join("log-000000000003.biglock"), &bytes).unwrap();
+                fs::write(dir.path().join("log-000000000003.biglock"), &bytes).unwrap();
             }
-            assert!(refusal(folder.path(), 1).contains("log-"));
-            let (parts, known, _, commands) = salvage_damaged(folder.path());
+            assert!(refusal(dir.path(), 1).contains("log-"));
+            let (parts, known, _, commands) = salvage_damaged(dir.path());
             assert_eq!((known, commands.as_str()), (2, "one two"), "harm {number}");
             assert!(parts.contains(&format!("{COPY}: all of it")), "{parts}");
         }
@@ -209,28 +209,28 @@ fn a_log_file_is_read_to_its_end_if_no_later_one_has_an_intact_record() {
 /// Write 2 of the older file must not come back, whichever record of the later file is intact.
 #[test]
 fn a_later_log_file_with_any_intact_record_supersedes_the_end_of_an_earlier_one() {
-    let other = folder();
+    let other = dir();
     fill(other.path(), &[log(1, 1, &["one"]), log(1, 2, &["stale"])]);
     for (harms_copy, expected) in [(false, "one two"), (true, "one")] {
-        let folder = with_copied_write();
-        fs::copy(other.path().join(FILE), folder.path().join(FILE)).unwrap();
-        let mut bytes = fs::read(folder.path().join(COPY)).unwrap();
+        let dir = with_copied_write();
+        fs::copy(other.path().join(FILE), dir.path().join(FILE)).unwrap();
+        let mut bytes = fs::read(dir.path().join(COPY)).unwrap();
         // The first record begins at offset 16, and the copy of write 2 ends the data.
         let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
         let at = if harms_copy { last } else { 20 };
         bytes[at] ^= 1;
-        fs::write(folder.path().join(COPY), bytes).unwrap();
-        assert_eq!(salvage_damaged(folder.path()).3, expected);
+        fs::write(dir.path().join(COPY), bytes).unwrap();
+        assert_eq!(salvage_damaged(dir.path()).3, expected);
     }
 }
 
 #[test]
-fn a_folder_of_another_node_or_without_a_beginning_is_refused() {
-    let folder = folder();
-    fill(folder.path(), &[log(1, 1, &["one"]), log(1, 2, &["two"])]);
-    damage(&folder.path().join(FILE), "one");
+fn a_directory_of_another_node_or_without_a_beginning_is_refused() {
+    let dir = dir();
+    fill(dir.path(), &[log(1, 1, &["one"]), log(1, 2, &["two"])]);
+    damage(&dir.path().join(FILE), "one");
     for (id, why) in [(2, "belongs to node 1"), (1, "use a backup")] {
-        let error = salvage(folder.path(), NodeId(id)).unwrap_err().to_string();
+        let error = salvage(dir.path(), NodeId(id)).unwrap_err().to_string();
         assert!(error.contains(why), "{error}");
     }
 }

@@ -15,8 +15,8 @@ use biglock_doubles::{HookedStorage, HookedTransport};
 
 /// Opens the storage of node 1, without its background thread.
 pub fn open_fake(disk: &FakeDisk) -> DiskStorage {
-    let folder = Arc::new(disk.clone());
-    DiskStorage::open_in(folder, NodeId(1), Sizes::default(), Clock::manual()).unwrap()
+    let dir = Arc::new(disk.clone());
+    DiskStorage::open_in(dir, NodeId(1), Sizes::default(), Clock::manual()).unwrap()
 }
 
 /// Node 1, and both ends of its transport.

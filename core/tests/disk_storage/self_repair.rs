@@ -8,7 +8,7 @@ use biglock::raft::{AppendResult, Conflict};
 use biglock::{Change, Config, NodeId, Outside, Storage};
 use biglock_doubles::HookedStorage;
 use biglock_doubles::cluster::{appended, as_append};
-use biglock_doubles::disk::{FakeDisk, Folder};
+use biglock_doubles::disk::{Directory, FakeDisk};
 use biglock_doubles::gate::{Opener, gate};
 use biglock_doubles::manual_time::{settle, tick};
 

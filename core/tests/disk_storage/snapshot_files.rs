@@ -10,12 +10,12 @@ use biglock::{
     Batch, Clock, Config, DiskStorage, LocalNetwork, Members, NodeId, Outside, Snapshot,
     StartError, Storage, StorageError, Time, WithSnapshotFiles,
 };
-use biglock_doubles::data_folder::{entry, snapshot, state};
+use biglock_doubles::data_dir::{entry, snapshot, state};
 use biglock_doubles::manual_time::tick;
 use biglock_doubles::watchdog::start_node;
 use biglock_doubles::{HookedStorage, SharedStorage};
 
-use crate::folder;
+use crate::dir;
 
 /// Runs the only node of a cluster, appends a letter, and takes a snapshot. Returns all letters.
 fn run(storage: impl Storage + 'static, letter: &'static str) -> Result<String, StartError> {
@@ -25,7 +25,7 @@ fn run(storage: impl Storage + 'static, letter: &'static str) -> Result<String, 
     let node = start_node(config, storage, transport, store.clone())?;
     tick(&node, 300);
     node.wait_for_leader(Duration::from_secs(30)).unwrap();
-    // The periodic work of a node must accept a folder without a log.
+    // The periodic work of a node must accept a directory without a log.
     tick(&node, 3000);
     let proposal = node.propose(Command::append("word", letter)).unwrap();
     proposal.wait().unwrap();
@@ -34,12 +34,12 @@ fn run(storage: impl Storage + 'static, letter: &'static str) -> Result<String, 
     Ok(String::from_utf8_lossy(&store.get("word").unwrap()).into())
 }
 
-fn with_files(log: &SharedStorage, folder: &Path) -> WithSnapshotFiles<SharedStorage> {
-    WithSnapshotFiles::open(log.clone(), folder).unwrap()
+fn with_files(log: &SharedStorage, dir: &Path) -> WithSnapshotFiles<SharedStorage> {
+    WithSnapshotFiles::open(log.clone(), dir).unwrap()
 }
 
-fn snapshot_files(folder: &Path) -> usize {
-    let names = fs::read_dir(folder)
+fn snapshot_files(dir: &Path) -> usize {
+    let names = fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().file_name());
     names.filter(|name| name != "lock").count()
@@ -47,27 +47,27 @@ fn snapshot_files(folder: &Path) -> usize {
 
 #[test]
 fn a_storage_with_a_snapshot_gets_files_and_keeps_only_the_latest() {
-    let (log, folder) = (SharedStorage::default(), folder());
+    let (log, dir) = (SharedStorage::default(), dir());
     let bytes_in_log = || log.stored().snapshot.as_ref().unwrap().data.len();
     run(log.clone(), "a").unwrap();
     assert!(bytes_in_log() > 0);
-    assert_eq!(run(with_files(&log, folder.path()), "b").unwrap(), "ab");
-    assert_eq!(run(with_files(&log, folder.path()), "c").unwrap(), "abc");
-    assert_eq!((bytes_in_log(), snapshot_files(folder.path())), (0, 1));
+    assert_eq!(run(with_files(&log, dir.path()), "b").unwrap(), "ab");
+    assert_eq!(run(with_files(&log, dir.path()), "c").unwrap(), "abc");
+    assert_eq!((bytes_in_log(), snapshot_files(dir.path())), (0, 1));
 
     // A wrapper that does not forward the store passes snapshots with their data.
-    let basic = HookedStorage::basic(with_files(&log, folder.path()));
+    let basic = HookedStorage::basic(with_files(&log, dir.path()));
     assert_eq!(run(basic, "d").unwrap(), "abcd");
-    assert_eq!((bytes_in_log(), snapshot_files(folder.path())), (0, 1));
-    assert_eq!(run(with_files(&log, folder.path()), "e").unwrap(), "abcde");
+    assert_eq!((bytes_in_log(), snapshot_files(dir.path())), (0, 1));
+    assert_eq!(run(with_files(&log, dir.path()), "e").unwrap(), "abcde");
 }
 
 #[test]
-fn a_folder_that_does_not_fit_is_refused_and_keeps_its_files() {
-    let (log, root) = (SharedStorage::default(), folder());
+fn a_directory_that_does_not_fit_is_refused_and_keeps_its_files() {
+    let (log, root) = (SharedStorage::default(), dir());
     let [own, empty, disk] = ["own", "empty", "disk"].map(|name| root.path().join(name));
-    let refusal = |log: &SharedStorage, folder: &Path| {
-        let opened = WithSnapshotFiles::open(log.clone(), folder);
+    let refusal = |log: &SharedStorage, dir: &Path| {
+        let opened = WithSnapshotFiles::open(log.clone(), dir);
         let ran = opened
             .map_err(StartError::from)
             .and_then(|storage| run(storage, "x"));
@@ -103,29 +103,29 @@ fn taken(index: u64, later: u64) -> Batch {
 }
 
 /// Loads the storage, and writes a batch. With `crashes`, only the snapshot's file is written.
-fn record(log: &SharedStorage, folder: &Path, batch: Batch, crashes: bool) {
+fn record(log: &SharedStorage, dir: &Path, batch: Batch, crashes: bool) {
     let mut log = HookedStorage::new(log.clone());
     if crashes {
         log = log.on_write(|_, _, _| Err(StorageError::new("a crash")));
     }
-    let mut storage = WithSnapshotFiles::open(log, folder).unwrap();
+    let mut storage = WithSnapshotFiles::open(log, dir).unwrap();
     storage.load(&Outside::caller()).unwrap();
     assert_eq!(storage.write(&Outside::caller(), batch).is_err(), crashes);
 }
 
-fn load(log: &SharedStorage, folder: &Path) -> Result<Stored, StorageError> {
-    with_files(log, folder).load(&Outside::caller())
+fn load(log: &SharedStorage, dir: &Path) -> Result<Stored, StorageError> {
+    with_files(log, dir).load(&Outside::caller())
 }
 
 #[test]
 fn the_snapshot_of_another_storage_is_neither_served_nor_deleted() {
-    let (owner, path) = (log_of(&[1, 2]), folder());
+    let (owner, path) = (log_of(&[1, 2]), dir());
     record(&owner, path.path(), taken(2, 1), false);
     let before = load(&owner, path.path()).unwrap();
     let mut others = vec![log_of(&[1]), log_of(&[1, 2])];
     for index in [1, 2] {
         let (wrapped, unwrapped) = (log_of(&[1]), log_of(&[1]));
-        record(&wrapped, folder().path(), taken(index, 0), false);
+        record(&wrapped, dir().path(), taken(index, 0), false);
         unwrapped.stored().apply(taken(index, 0));
         others.extend([wrapped, unwrapped]);
     }
@@ -137,7 +137,7 @@ fn the_snapshot_of_another_storage_is_neither_served_nor_deleted() {
 
 #[test]
 fn a_member_without_a_snapshot_refuses_the_directory_of_its_peer() {
-    let path = folder();
+    let path = dir();
     record(&log_of(&[1, 2]), path.path(), taken(2, 0), false);
     let why = load(&log_of(&[1, 2]), path.path()).unwrap_err().to_string();
     assert!(why.contains("seems to be another node's"), "{why}");
@@ -149,7 +149,7 @@ fn a_node_starts_after_a_crash_between_its_first_snapshot_and_the_batch() {
     for (members, index, has_marker) in
         [(&[1, 2][..], 2, true), (&[1, 2], 9, true), (&[1], 2, false)]
     {
-        let (log, path) = (log_of(members), folder());
+        let (log, path) = (log_of(members), dir());
         record(&log, path.path(), taken(index, 0), true);
         if !has_marker {
             fs::remove_file(path.path().join("biglock.unrecorded")).unwrap();
@@ -162,17 +162,17 @@ fn a_node_starts_after_a_crash_between_its_first_snapshot_and_the_batch() {
 
 #[test]
 fn a_node_does_not_start_after_the_wrapper_was_removed() {
-    let (log, folder) = (SharedStorage::default(), folder());
-    run(with_files(&log, folder.path()), "a").unwrap();
+    let (log, dir) = (SharedStorage::default(), dir());
+    run(with_files(&log, dir.path()), "a").unwrap();
     let refusal = run(log.clone(), "x").unwrap_err().to_string();
     assert!(refusal.contains("wrap it again"), "{refusal}");
-    assert_eq!(run(with_files(&log, folder.path()), "b").unwrap(), "ab");
+    assert_eq!(run(with_files(&log, dir.path()), "b").unwrap(), "ab");
 }
 
 #[test]
 #[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn a_snapshot_is_saved_at_the_path_of_a_directory_that_is_replaced_meanwhile() {
-    let (log, root) = (SharedStorage::default(), folder());
+    let (log, root) = (SharedStorage::default(), dir());
     let [path, moved] = ["snapshots", "moved"].map(|name| root.path().join(name));
     run(with_files(&log, &path), "a").unwrap();
     let snapshot = log.stored().snapshot.clone().unwrap();

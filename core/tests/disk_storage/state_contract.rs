@@ -12,7 +12,7 @@ use biglock::contract::{Violation, check_state_on_disk};
 use biglock::{Applied, Bookmark, BoxError, Bytes, RestoreError, StateMachine, codec};
 use serde::{Deserialize, Serialize};
 
-use crate::folder;
+use crate::dir;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
@@ -59,7 +59,7 @@ enum Change {
 /// A list of commands. Each transaction is one record at the end of a journal.
 struct List {
     kind: Kind,
-    folder: PathBuf,
+    dir: PathBuf,
     files: [File; 2],
     commands: Vec<Bytes>,
     bookmarks: BTreeMap<u64, Bytes>,
@@ -90,22 +90,19 @@ fn record(changes: &[Change]) -> Vec<u8> {
 }
 
 impl List {
-    fn open(kind: Kind, folder: &Path) -> Result<List, BoxError> {
+    fn open(kind: Kind, dir: &Path) -> Result<List, BoxError> {
         let open = |name| {
             File::options()
                 .create(true)
                 .append(true)
-                .open(folder.join(name))
+                .open(dir.join(name))
         };
         let files = [open(FILES[0])?, open(FILES[1])?];
         // Windows cannot lock a file that is open only to append.
         if kind == Kind::HoldsALock && cfg!(unix) {
             files[1].try_lock()?;
         }
-        let (journal, data) = (
-            fs::read(folder.join(FILES[0]))?,
-            fs::read(folder.join(FILES[1]))?,
-        );
+        let (journal, data) = (fs::read(dir.join(FILES[0]))?, fs::read(dir.join(FILES[1]))?);
         let mut changes = records(&journal);
         let until = changes.iter().rev().find_map(|change| match change {
             Change::DataUntil(length) => Some(*length as usize),
@@ -126,7 +123,7 @@ impl List {
         }
         Ok(List {
             kind,
-            folder: folder.into(),
+            dir: dir.into(),
             files,
             commands,
             bookmarks,
@@ -143,7 +140,7 @@ impl List {
 
     /// As `commit`, but replaces the file.
     fn replace(&self, file: usize, changes: &[Change]) -> Result<(), BoxError> {
-        let (path, new) = (self.folder.join(FILES[file]), self.folder.join("new"));
+        let (path, new) = (self.dir.join(FILES[file]), self.dir.join("new"));
         fs::write(&new, [fs::read(&path)?, record(changes)].concat())?;
         Ok(fs::rename(new, path)?)
     }
@@ -272,8 +269,8 @@ impl Drop for List {
 }
 
 fn check(kind: Kind) -> Result<(), Violation> {
-    let open = |folder: &Path| List::open(kind, folder);
-    check_state_on_disk(folder(), open, |number| number.to_string(), List::snapshot)
+    let open = |dir: &Path| List::open(kind, dir);
+    check_state_on_disk(dir(), open, |number| number.to_string(), List::snapshot)
 }
 
 #[test]
@@ -336,11 +333,11 @@ fn each_wrong_state_fails_for_its_reason() {
 #[test]
 fn a_check_that_could_find_nothing_fails() {
     let (open, command) = (|path: &Path| List::open(Kind::Plain, path), |_| "x");
-    let blind = check_state_on_disk(folder(), open, command, |_| ()).unwrap_err();
+    let blind = check_state_on_disk(dir(), open, command, |_| ()).unwrap_err();
     assert!(blind.rule.contains("change the contents"), "{blind}");
 
-    let elsewhere = folder();
+    let elsewhere = dir();
     let open = |_: &Path| List::open(Kind::Plain, elsewhere.path());
-    let outside = check_state_on_disk(folder(), open, command, List::snapshot).unwrap_err();
+    let outside = check_state_on_disk(dir(), open, command, List::snapshot).unwrap_err();
     assert!(outside.rule.contains("in its directory"), "{outside}");
 }

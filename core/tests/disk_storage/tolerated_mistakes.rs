@@ -12,11 +12,11 @@ use biglock::{
 };
 use biglock_doubles::SharedStorage;
 use biglock_doubles::cluster::{appended, as_append};
-use biglock_doubles::data_folder::entry;
+use biglock_doubles::data_dir::entry;
 use biglock_doubles::gate::{Gate, gate};
 use biglock_doubles::manual_time::{settle, tick};
 
-use crate::folder;
+use crate::dir;
 use crate::scripted::Scripted;
 
 /// A state that calls `read` and `write` where it needs `read_exact` and `write_all`.
@@ -140,9 +140,9 @@ fn a_leader_sends_only_as_many_entries_from_disk_as_fit_in_a_message() {
 
 #[test]
 fn a_leader_ignores_a_read_that_a_compaction_has_overtaken() {
-    let (folder, (opener, reads)) = (folder(), gate());
+    let (dir, (opener, reads)) = (dir(), gate());
     let storage = RangeScan(SharedStorage::default(), Arc::new(reads));
-    let storage = WithSnapshotFiles::open(storage, folder.path()).unwrap();
+    let storage = WithSnapshotFiles::open(storage, dir.path()).unwrap();
     let mut config = Config::new(1, [1]);
     config.snapshot_after_bytes = 20_000;
     let leader = Scripted::start(config, storage, ());

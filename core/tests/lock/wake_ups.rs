@@ -94,7 +94,7 @@ fn due(shared: &NodeState, who: WaiterKind, ballot: Option<&Ballot>) -> Option<T
     match who {
         WaiterKind::Election if ballot.is_some() => shared.raft.next_check(),
         WaiterKind::Election => shared.raft.election_deadline(),
-        WaiterKind::Leader => shared.upkeep_due(),
+        WaiterKind::Leader => shared.tick_due(),
         WaiterKind::Apply => shared.apply_pause_end(),
         WaiterKind::Disk | WaiterKind::Snapshot | WaiterKind::Transfer | WaiterKind::Callers => {
             None
@@ -247,7 +247,7 @@ fn others_act(shared: &mut NodeState, now: Time, random: &mut fastrand::Rng) {
             };
             drop(shared.change_members(now, &change, Responder::call(|_, _| {})));
         }
-        55..60 => shared.upkeep(now),
+        55..60 => shared.tick(now),
         60..65 => {
             let responder = Responder::call(|_, _| {});
             let _ = shared.propose(now, [(command(&[0; 40]), responder)]);

@@ -36,8 +36,8 @@ impl StateMachine for Padded {
     }
 }
 
-fn start(folder: &TempDir, database: &Database, reply_length: usize) -> Node {
-    let storage = biglock_doubles::open_or_create(folder.path(), 1).unwrap();
+fn start(dir: &TempDir, database: &Database, reply_length: usize) -> Node {
+    let storage = biglock_doubles::open_or_create(dir.path(), 1).unwrap();
     let machine = Padded(database.reopen(), reply_length);
     let transport = LocalNetwork::new().transport(1);
     let node = start_node(config(1, 1), storage, transport, machine).unwrap();
@@ -61,8 +61,8 @@ fn largest_batch(database: &Database) -> usize {
 #[test]
 fn proposals_and_replays_have_bounded_batches() {
     for (commands, reply_length, bound) in [(2000, 10, 512), (20, 1 << 20, 4), (3, 5 << 20, 1)] {
-        let (folder, database) = (TempDir::new().unwrap(), Database::default());
-        let node = start(&folder, &database, reply_length);
+        let (dir, database) = (TempDir::new().unwrap(), Database::default());
+        let node = start(&dir, &database, reply_length);
         for (number, proposal) in (1..).zip(node.propose_all(vec!["x"; commands]).0) {
             let reply = proposal.wait().unwrap();
             assert!(reply.starts_with(format!("{number}x").as_bytes()));
@@ -70,7 +70,7 @@ fn proposals_and_replays_have_bounded_batches() {
         assert_eq!(largest_batch(&database), bound);
         drop(node);
         let replayed = Database::default();
-        drop(start(&folder, &replayed, reply_length));
+        drop(start(&dir, &replayed, reply_length));
         assert_eq!(largest_batch(&replayed), bound);
         assert_eq!(replayed.committed().commands.len(), commands);
     }
@@ -78,8 +78,8 @@ fn proposals_and_replays_have_bounded_batches() {
 
 #[test]
 fn a_session_resumes_after_a_shortened_batch() {
-    let (folder, database) = (TempDir::new().unwrap(), Database::default());
-    let node = start(&folder, &Database::default(), 1 << 20);
+    let (dir, database) = (TempDir::new().unwrap(), Database::default());
+    let node = start(&dir, &Database::default(), 1 << 20);
     let patience = Duration::from_secs(60);
     let opened = node.call(SessionRequest::Open { patience }).unwrap().wait();
     let Ok(SessionReply::Opened { session }) = opened else {
@@ -96,13 +96,13 @@ fn a_session_resumes_after_a_shortened_batch() {
     };
     let first_replies = replies_of(node);
 
-    drop(start(&folder, &database, 1 << 20));
+    drop(start(&dir, &database, 1 << 20));
     // A crash undoes the batches after the shortened one.
     database
         .file()
         .batches
         .retain(|batch| batch.commands.len() <= 4);
     assert_eq!(database.committed().commands.len(), 4);
-    assert!(replies_of(start(&folder, &database, 1 << 20)) == first_replies);
+    assert!(replies_of(start(&dir, &database, 1 << 20)) == first_replies);
     assert_eq!(database.committed().commands.len(), 6);
 }

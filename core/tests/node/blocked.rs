@@ -52,7 +52,7 @@ fn so_is_a_blocked_callback() {
     pass_until(&bench.node, 2300, |node| !is_blocked(node));
 }
 
-/// Lets five calls of one turn take 600 ms each, and blocks the sixth.
+/// Lets five calls of one iteration take 600 ms each, and blocks the sixth.
 fn only_the_last_call_blocks<T>(bench: &Bench, begun: &Receiver<T>, release: &Opener<Release>) {
     for call in 1..=5 {
         begun.recv_timeout(TIMEOUT).unwrap();

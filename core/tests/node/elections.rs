@@ -182,20 +182,20 @@ fn an_earlier_deadline_wakes_the_election_thread() {
     // deadline.
     bench.deliver(2, 1, heartbeat());
     let slept = bench.until("election", |step| matches!(step, Step::Waits(_)));
-    let (mut alarm, mut closer, mut later) = (slept.deadline, 0, 0);
+    let (mut wakes_at, mut closer, mut later) = (slept.deadline, 0, 0);
     for _ in 0..200 {
         bench.deliver(2, 1, heartbeat());
         let left = bench.until("receiver", |step| matches!(step, Step::Left(_)));
-        let must_wake = left.deadline < alarm;
+        let must_wake = left.deadline < wakes_at;
         assert_eq!(
             left.step,
             Step::Left(must_wake),
-            "{:?} against {alarm:?}",
+            "{:?} against {wakes_at:?}",
             left.deadline
         );
         if must_wake {
             closer += 1;
-            alarm = bench
+            wakes_at = bench
                 .until("election", |step| matches!(step, Step::Waits(_)))
                 .deadline;
         } else {

@@ -10,7 +10,7 @@ use biglock::{
     SessionRequest, Stopped,
 };
 use biglock_doubles::watchdog::start_node;
-use biglock_doubles::{HookedTransport, data_folder};
+use biglock_doubles::{HookedTransport, data_dir};
 
 use crate::harness::{Keeper, Wire, add_learner, append, begin, config, deliver, tick};
 
@@ -70,7 +70,7 @@ const SETTINGS: [(&str, Raise); 12] = [
 fn run(raised: &[(&str, Raise)], is_on_disk: bool) {
     let names = Vec::from_iter(raised.iter().map(|(name, _)| *name));
     println!("{names:?}, on disk: {is_on_disk}");
-    let (network, folder) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
     let has_sent_snapshot = Arc::new(AtomicBool::new(false));
     let start = |mut config: Config| {
         let id = config.id.0;
@@ -98,7 +98,7 @@ fn run(raised: &[(&str, Raise)], is_on_disk: bool) {
             .with_long_messages(settings.long_messages);
         let (keeper, kept) = Keeper::new();
         let node = if is_on_disk {
-            let storage = data_folder::open(&folder.path().join(id.to_string()), id);
+            let storage = data_dir::open(&dir.path().join(id.to_string()), id);
             // A first election needs every vote, and a node with an endless lease never gives one.
             let storage = biglock_doubles::HookedStorage::new(storage).volatile(true);
             start_node(settings.config, storage, transport, keeper)

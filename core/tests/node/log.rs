@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
-use biglock::raft::{Room, Versions};
+use biglock::raft::{UsableSpace, Versions};
 use biglock::{
     Clock, Config, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside, Stopped, Term, Time,
 };
@@ -202,7 +202,9 @@ fn elections_that_keep_failing_cause_one_warning_that_names_the_setting() {
         let lines = Lines::of(|| {
             node.monitor()
                 .tick(&mut outside, Time::from_millis(campaign * 10_000));
-            let _ = node.election_turn(&mut outside, None).expect("it runs");
+            let _ = node
+                .election_iteration(&mut outside, None)
+                .expect("it runs");
         });
         let warns = |line: &&String| {
             line.contains("raise election_timeout_min") && line.contains("split votes")
@@ -257,25 +259,25 @@ fn a_leader_logs_the_first_refusal_of_each_shortage_of_disk_space() {
     let node = Node::start(config, storage, network.transport(1), store).unwrap();
     node.read_barrier().unwrap();
     let put = |size| node.propose(Command::put("a", vec![7; size]));
-    let set_room = |left| {
-        let (monitor, room) = (
+    let set_space = |left| {
+        let (monitor, space) = (
             node.internals().monitor(),
-            Room {
+            UsableSpace {
                 left,
                 ceiling: left,
             },
         );
-        monitor.enter(&mut Outside::caller(), "set the room", |state| {
-            state.raft.set_room(room)
+        monitor.enter(&mut Outside::caller(), "set the space", |state| {
+            state.raft.set_space(space)
         });
     };
     for _ in 0..2 {
-        set_room(1000);
+        set_space(1000);
         let lines =
             Lines::of(|| (0..3).for_each(|_| assert!(put(2000).is_err() && put(1).is_ok())));
         let warnings = lines.iter().filter(|line| line.contains("delete data"));
         assert_eq!(warnings.count(), 1, "{lines:?}");
-        set_room(10_000);
+        set_space(10_000);
         put(2000).unwrap().wait().unwrap();
     }
 }

@@ -14,8 +14,8 @@ use biglock::{
 use crate::database::{Database, Step};
 use crate::harness::{only_node, snapshot_of};
 
-fn on_disk(folder: &Path) -> DiskStorage {
-    biglock_doubles::open_or_create(folder, 1).unwrap()
+fn on_disk(dir: &Path) -> DiskStorage {
+    biglock_doubles::open_or_create(dir, 1).unwrap()
 }
 
 fn failure(why: Stopped) -> StateMachineError {
@@ -29,8 +29,8 @@ fn failure(why: Stopped) -> StateMachineError {
 #[test]
 fn a_call_whose_batch_fails_runs_once_after_the_restart_and_keeps_its_reply() {
     for step in [Step::Apply, Step::EndBatch] {
-        let (folder, database) = (tempfile::tempdir().unwrap(), Database::default());
-        let node = only_node(on_disk(folder.path()), &database);
+        let (dir, database) = (tempfile::tempdir().unwrap(), Database::default());
+        let node = only_node(on_disk(dir.path()), &database);
         let patience = Duration::from_secs(60);
         let opened = node.call(SessionRequest::Open { patience }).unwrap();
         let SessionReply::Opened { session } = opened.wait().unwrap() else {
@@ -59,7 +59,7 @@ fn a_call_whose_batch_fails_runs_once_after_the_restart_and_keeps_its_reply() {
 
         database.file().failing = None;
         for _ in 0..2 {
-            let node = only_node(on_disk(folder.path()), &database);
+            let node = only_node(on_disk(dir.path()), &database);
             let reply = node.call(request.clone()).unwrap().wait().unwrap();
             assert_eq!(reply, SessionReply::Done("1a".into()));
             node.shutdown().unwrap();
@@ -78,9 +78,9 @@ fn a_snapshot_that_the_state_machine_cannot_take_is_no_failure_of_the_storage() 
         (Step::Freeze, in_files),
         (Step::WriteFrozen, in_files),
     ] {
-        let (folder, database) = (tempfile::tempdir().unwrap(), Database::default());
+        let (dir, database) = (tempfile::tempdir().unwrap(), Database::default());
         let node = if has_files {
-            only_node(on_disk(folder.path()), &database)
+            only_node(on_disk(dir.path()), &database)
         } else {
             only_node(MemoryStorage::new(), &database)
         };

@@ -137,8 +137,8 @@ fn a_typed_read_fails_if_a_command_panics_after_its_barrier() {
 
 /// Node 1 of three, and the transport through which the test acts as its leader.
 fn follower_on(disk: &FakeDisk, restores: Gate<Release>) -> (Node, Wire) {
-    let (folder, (wire, _)) = (Arc::new(disk.clone()), Wire::new());
-    let storage = DiskStorage::open_in(folder, NodeId(1), Sizes::default(), Clock::manual());
+    let (dir, (wire, _)) = (Arc::new(disk.clone()), Wire::new());
+    let storage = DiskStorage::open_in(dir, NodeId(1), Sizes::default(), Clock::manual());
     let machine = SlowRestore(restores);
     let storage = biglock_doubles::HookedStorage::new(storage.unwrap()).volatile(true);
     let node = start_node(config(1, 3), storage, wire.clone(), machine);
@@ -173,7 +173,7 @@ fn a_restore_whose_obsolete_snapshot_is_deleted_on_a_full_disk_needs_only_a_rest
     assert_eq!(node.status().durable_index, 10);
     drop(release);
     let why = ends("stop", move || node.wait_until_stopped()).to_string();
-    assert!(why.contains("because the log needs the room"), "{why}");
+    assert!(why.contains("because the log needs the space"), "{why}");
 
     disk.limit(None);
     let (node, _wire) = follower_on(&disk, go);

@@ -471,18 +471,18 @@ fn a_command_of_a_session_is_run_once() {
 /// real time and two threads, many times, because the checkers have no timeouts.
 #[test]
 fn a_reply_at_the_last_moment_is_not_lost() {
-    let (cells, to_fill) = channel::<Promise<u64>>();
+    let (senders, to_fill) = channel::<Promise<u64>>();
     let (filled, done) = channel();
     let keeper = begin("keep", move || {
-        for cell in to_fill {
-            cell.fulfill(&Outside::claim("keeper"), 7);
+        for sender in to_fill {
+            sender.fulfill(&Outside::claim("keeper"), 7);
             filled.send(()).unwrap();
         }
     });
     let outside = Outside::claim("caller");
     for round in 0..2000 {
-        let (cell, awaited) = promise();
-        cells.send(cell).unwrap();
+        let (sender, awaited) = promise();
+        senders.send(sender).unwrap();
         // From no time to longer than the reply takes.
         let first = awaited.wait_for(&outside, Duration::from_micros(round % 200));
         done.recv_timeout(TIMEOUT).unwrap();
@@ -491,6 +491,6 @@ fn a_reply_at_the_last_moment_is_not_lost() {
             found.unwrap_or_else(|_| panic!("a reply that came is found, in round {round}"));
         assert_eq!(found, Some(7));
     }
-    drop(cells);
+    drop(senders);
     keeper.result();
 }

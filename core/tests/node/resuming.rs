@@ -1,5 +1,5 @@
-//! A state on disk across crashes. The test takes the turns of a follower's threads itself, so it
-//! can crash the node after each of them.
+//! A state on disk across crashes. The test runs the iterations of a follower's threads itself, so
+//! it can crash the node after each of them.
 
 use std::time::Duration;
 
@@ -18,13 +18,13 @@ use crate::database::{Database, Step};
 use crate::harness::config;
 
 /// An empty storage with this identity.
-fn new_folder(number: u64) -> SharedStorage {
+fn new_dir(number: u64) -> SharedStorage {
     let (folder, registry) = (StorageId(number), None);
     SharedStorage::new(Stored::default().with_identity(Some(Identity { folder, registry })))
 }
 
-fn snapshot_in(folder: &SharedStorage) -> Option<Snapshot> {
-    folder.stored().snapshot.clone()
+fn snapshot_in(dir: &SharedStorage) -> Option<Snapshot> {
+    dir.stored().snapshot.clone()
 }
 
 fn members() -> Members {
@@ -186,9 +186,9 @@ struct Follower {
 }
 
 impl Follower {
-    fn start(folder: &SharedStorage, database: &Database) -> Result<Follower, StartError> {
+    fn start(dir: &SharedStorage, database: &Database) -> Result<Follower, StartError> {
         let wire = HookedTransport::unconnected();
-        let storage = biglock_doubles::HookedStorage::new(folder.clone()).volatile(true);
+        let storage = biglock_doubles::HookedStorage::new(dir.clone()).volatile(true);
         let threads = Node::assemble(config(1, 3), storage, wire, database.reopen(), None)?;
         let node = Node::over(threads);
         Ok(Follower { node })
@@ -199,7 +199,7 @@ impl Follower {
         monitor.enter(&mut Outside::claim("test"), "inspect", |state| at(state))
     }
 
-    /// Takes turns in a random order, but at most `limit`. Returns whether no work is left.
+    /// Runs iterations in a random order, but at most `limit`. Returns whether no work is left.
     fn run(&self, inputs: &[Input], random: &mut fastrand::Rng, limit: usize) -> bool {
         let (threads, outside) = (self.node.internals(), &mut Outside::claim("test"));
         let mut inputs = inputs.iter();
@@ -209,8 +209,8 @@ impl Follower {
             let due = [writes, applies, inputs.len() > 0];
             match random.choice(Vec::from_iter((0..3).filter(|thread| due[*thread]))) {
                 None => return true,
-                Some(0) => threads.disk_turn(outside).unwrap(),
-                Some(1) => threads.apply_turn(outside).unwrap(),
+                Some(0) => threads.disk_iteration(outside).unwrap(),
+                Some(1) => threads.apply_iteration(outside).unwrap(),
                 Some(_) => match inputs.next().unwrap() {
                     Input::Message(message) => threads.receive(outside, message.clone()),
                     Input::TakeSnapshot => drop(self.node.snapshot_async().started()),
@@ -245,10 +245,10 @@ fn a_crash_at_any_point_changes_neither_the_state_nor_the_sessions() {
     let (mut longest_list, mut skipped_snapshots) = (0, 0);
     for seed in 0..6 {
         for crash_after in 0.. {
-            println!("seed {seed}, a crash after {crash_after} turns");
-            let (folder, database) = (new_folder(1), Database::default());
+            println!("seed {seed}, a crash after {crash_after} iterations");
+            let (dir, database) = (new_dir(1), Database::default());
             let random = &mut fastrand::Rng::with_seed(seed);
-            let follower = Follower::start(&folder, &database).unwrap();
+            let follower = Follower::start(&dir, &database).unwrap();
             if follower.run(&inputs, random, crash_after) {
                 break;
             }
@@ -262,8 +262,8 @@ fn a_crash_at_any_point_changes_neither_the_state_nor_the_sessions() {
             database.file().batches.truncate(kept);
 
             let (state, restores) = (database.committed(), database.file().restores);
-            let snapshot = snapshot_in(&folder).map_or(0, |snapshot| snapshot.last.index);
-            let follower = Follower::start(&folder, &database).unwrap();
+            let snapshot = snapshot_in(&dir).map_or(0, |snapshot| snapshot.last.index);
+            let follower = Follower::start(&dir, &database).unwrap();
             assert!(follower.run(&[], random, 100));
             let applied = follower.inspect(|state| state.raft.applied());
             assert_eq!(applied, state.index.max(snapshot));
@@ -276,11 +276,11 @@ fn a_crash_at_any_point_changes_neither_the_state_nor_the_sessions() {
             for rest in [&[][..], &inputs] {
                 assert!(follower.run(rest, random, 1000));
                 follower.handle([Input::TakeSnapshot]);
-                if let Some(snapshot) = snapshot_in(&folder) {
+                if let Some(snapshot) = snapshot_in(&dir) {
                     assert_eq!(snapshot, expected[snapshot.last.index as usize - 1]);
                 }
             }
-            assert_eq!(snapshot_in(&folder).as_ref(), expected.last());
+            assert_eq!(snapshot_in(&dir).as_ref(), expected.last());
             assert_eq!(database.committed().commands.len(), 8);
         }
     }
@@ -302,17 +302,17 @@ fn bookmarks_grow_with_the_changes_and_take_at_most_twice_the_room_of_the_sessio
     assert!(written.sum::<usize>() < batches.len() * table / 4);
 }
 
-/// The folder with this number and the database of a follower after these inputs.
+/// The directory with this number and the database of a follower after these inputs.
 fn after(number: u64, inputs: impl IntoIterator<Item = Input>) -> (SharedStorage, Database) {
-    let (folder, database) = (new_folder(number), Database::default());
-    Follower::start(&folder, &database).unwrap().handle(inputs);
-    (folder, database)
+    let (dir, database) = (new_dir(number), Database::default());
+    Follower::start(&dir, &database).unwrap().handle(inputs);
+    (dir, database)
 }
 
 /// Why the node does not start. The state must stay as it is.
-fn refusal(folder: &SharedStorage, database: &Database) -> ResumeError {
+fn refusal(dir: &SharedStorage, database: &Database) -> ResumeError {
     let before = database.committed();
-    let Err(StartError::Resume(why)) = Follower::start(folder, database) else {
+    let Err(StartError::Resume(why)) = Follower::start(dir, database) else {
         panic!("the state is not refused");
     };
     assert_eq!(database.committed(), before);
@@ -323,8 +323,8 @@ fn refusal(folder: &SharedStorage, database: &Database) -> ResumeError {
 fn a_state_ahead_of_the_log_is_refused() {
     let history = History::new(7);
     let (_, database) = after(1, [history.up_to(12)]);
-    for (folder, end) in [(new_folder(2), 0), (after(1, [history.up_to(11)]).0, 11)] {
-        let why = refusal(&folder, &database);
+    for (dir, end) in [(new_dir(2), 0), (after(1, [history.up_to(11)]).0, 11)] {
+        let why = refusal(&dir, &database);
         assert!(matches!(why, ResumeError::Ahead { state: 12, log, .. } if log == end));
         assert!(why.to_string().contains("ahead of the log"), "{why}");
     }
@@ -333,9 +333,9 @@ fn a_state_ahead_of_the_log_is_refused() {
 #[test]
 fn a_state_of_another_cluster_is_refused_wherever_it_ends() {
     let (ours, theirs) = (History::new(7), History::new(8));
-    let (folder, _) = after(1, [ours.up_to(12), Input::TakeSnapshot, ours.up_to(20)]);
+    let (dir, _) = after(1, [ours.up_to(12), Input::TakeSnapshot, ours.up_to(20)]);
     for last in [10, 12, 15, 24] {
-        let why = refusal(&folder, &after(2, [theirs.up_to(last)]).1);
+        let why = refusal(&dir, &after(2, [theirs.up_to(last)]).1);
         assert!(matches!(why, ResumeError::OtherCluster { .. }), "{why}");
     }
 }
@@ -343,7 +343,7 @@ fn a_state_of_another_cluster_is_refused_wherever_it_ends() {
 #[test]
 fn a_state_of_another_log_is_refused_without_an_identity() {
     let ours = History::new(7);
-    let (folder, _) = after(1, [ours.up_to(4), Input::TakeSnapshot, ours.up_to(6)]);
+    let (dir, _) = after(1, [ours.up_to(4), Input::TakeSnapshot, ours.up_to(6)]);
     let changes: [fn(&mut Entry); 2] = [
         |entry| entry.term = Term(2),
         |entry| entry.time = Time::from_millis(9000),
@@ -354,7 +354,7 @@ fn a_state_of_another_log_is_refused_without_an_identity() {
     {
         let mut theirs = ours.clone();
         change(&mut theirs.entries[last - 1]);
-        let why = refusal(&folder, &after(2, [theirs.up_to(last as u64)]).1);
+        let why = refusal(&dir, &after(2, [theirs.up_to(last as u64)]).1);
         assert!(matches!(why, ResumeError::OtherLog { .. }), "{why}");
     }
 }
@@ -364,8 +364,8 @@ fn a_state_of_another_member_or_from_before_a_recovery_fits() {
     let history = History::new(7).with([registry(9)]);
     let (_, database) = after(2, [history.up_to(20)]);
     for last in [24, 25] {
-        let (folder, _) = after(1, [history.up_to(last)]);
-        let follower = Follower::start(&folder, &database).unwrap();
+        let (dir, _) = after(1, [history.up_to(last)]);
+        let follower = Follower::start(&dir, &database).unwrap();
         assert_eq!(follower.inspect(|state| state.raft.applied()), 20);
     }
 }
@@ -377,20 +377,20 @@ fn a_state_that_falls_back_behind_a_compacted_recovery_must_be_rebuilt() {
     let mut recovered = History::new(7).with([registry(9), Payload::Noop]);
     recovered.cluster = 9;
     let (_, database) = after(2, [old.up_to(20)]);
-    let (folder, _) = after(1, [recovered.up_to(26)]);
-    let follower = Follower::start(&folder, &database).unwrap();
+    let (dir, _) = after(1, [recovered.up_to(26)]);
+    let follower = Follower::start(&dir, &database).unwrap();
     follower.handle([recovered.up_to(26), Input::TakeSnapshot]);
     drop(follower);
     let complete = database.committed();
     database.file().batches.truncate(1);
 
     for state in [database, after(2, [old.up_to(25)]).1] {
-        let why = refusal(&folder, &state).to_string();
+        let why = refusal(&dir, &state).to_string();
         assert!(why.contains("before a restore or recovery"), "{why}");
         assert!(why.contains("with an empty state"), "{why}");
     }
     let empty = Database::default();
-    let follower = Follower::start(&folder, &empty).unwrap();
+    let follower = Follower::start(&dir, &empty).unwrap();
     assert!(follower.run(&[], &mut fastrand::Rng::with_seed(0), 100));
     assert_eq!(empty.committed().index, 26);
     assert_eq!(empty.committed().commands, complete.commands);
@@ -398,12 +398,12 @@ fn a_state_that_falls_back_behind_a_compacted_recovery_must_be_rebuilt() {
 
 /// A new member passes through the identity that its cluster had before a recovery.
 #[test]
-fn a_state_fits_its_own_folder_if_that_knows_a_later_identity() {
+fn a_state_fits_its_own_directory_if_that_knows_a_later_identity() {
     let history = History::new(7).with([registry(9)]);
     let inputs = [history.up_to(20), history.up_to(25), Input::TakeSnapshot];
-    let (folder, database) = after(1, inputs);
+    let (dir, database) = after(1, inputs);
     database.file().batches.truncate(1);
-    let follower = Follower::start(&folder, &database).unwrap();
+    let follower = Follower::start(&dir, &database).unwrap();
     assert!(follower.run(&[], &mut fastrand::Rng::with_seed(0), 100));
     assert_eq!(database.committed().index, 25);
 }
@@ -411,14 +411,14 @@ fn a_state_fits_its_own_folder_if_that_knows_a_later_identity() {
 #[test]
 fn bookmarks_that_are_damaged_missing_or_unreadable_are_refused() {
     let history = History::new(7);
-    let (folder, database) = after(1, (3..=6).map(|last| history.up_to(last)));
+    let (dir, database) = after(1, (3..=6).map(|last| history.up_to(last)));
     let intact = database.committed().bookmarks;
     assert_eq!(intact.len(), 4);
     let with = |change: &dyn Fn(&mut Vec<Bytes>)| {
         let mut bookmarks = intact.clone();
         change(&mut bookmarks);
         database.file().batches.last_mut().unwrap().bookmarks = bookmarks;
-        refusal(&folder, &database)
+        refusal(&dir, &database)
     };
     let is_damaged = |why, at| matches!(why, ResumeError::Damaged { number, .. } if number == at);
     assert!(is_damaged(with(&|all| drop(all.remove(0))), 1));
@@ -436,7 +436,7 @@ fn bookmarks_that_are_damaged_missing_or_unreadable_are_refused() {
     assert!(matches!(why, ResumeError::LaterRelease));
 
     database.file().failing = Some(Step::Bookmarks);
-    let why = refusal(&folder, &database).to_string();
+    let why = refusal(&dir, &database).to_string();
     assert!(why.ends_with("bookmarks: the database is full"), "{why}");
 }
 

@@ -2,6 +2,7 @@
 //! test per sentence. A test's comment quotes the sentence, and its body runs it on the protocol in
 //! virtual time.
 
+mod bootstrap;
 mod busy_changes;
 mod dissertation;
 mod durability;
@@ -9,8 +10,6 @@ mod economy;
 mod figure_2;
 mod follower_reads;
 mod foreign_learner;
-mod founding;
-mod guards;
 mod identity;
 mod interrupted_snapshots;
 mod joining;
@@ -22,6 +21,7 @@ mod long_messages;
 mod member_status;
 mod missed_members;
 mod old_images;
+mod preconditions;
 mod promises;
 mod removal;
 mod restored;

@@ -6,9 +6,9 @@ use biglock_doubles::cluster::Cluster;
 
 use crate::identity::{committed, folder};
 
-/// Otherwise the registry would name no folder for it, and accept every one from then on.
+/// Otherwise the registry would name no directory for it, and accept every one from then on.
 #[test]
-fn a_member_that_returns_with_a_folder_is_asked_for_it_again() {
+fn a_member_that_returns_with_a_directory_is_asked_for_it_again() {
     let mut cluster = committed();
     let add_again = |cluster: &mut Cluster| {
         let (id, address) = (NodeId(3), String::new());
@@ -19,16 +19,16 @@ fn a_member_that_returns_with_a_folder_is_asked_for_it_again() {
         }
     };
     add_again(&mut cluster);
-    // It answers that it has no folder, and is removed before a reply confirms that.
+    // It answers that it has no directory, and is removed before a reply confirms that.
     cluster.restart_with(3, Stored::default());
-    let without_folder = Introduction {
+    let without_dir = Introduction {
         cluster: None,
         folder: None,
         member: false,
         yours: None,
         asks: false,
     };
-    cluster.inject(1, 3, 0, Body::Introduction(without_folder));
+    cluster.inject(1, 3, 0, Body::Introduction(without_dir));
     add_again(&mut cluster);
     cluster.restart_with(3, folder(31));
     for _ in 0..4 {

@@ -8,7 +8,7 @@ use biglock_doubles::cluster::{Cluster, HEARTBEAT, MAX};
 use super::section_7_snapshots::behind;
 
 /// Server 1 leads `n` servers, and proposes a command while the disk of `stuck` hangs and the
-/// servers in `down` do nothing. Returns why and after how many of the longest timeouts it gives
+/// servers in `down` do nothing. Returns why and after how many maximum timeouts it gives
 /// way.
 fn gives_way(n: u64, stuck: u64, down: &[u64]) -> Option<(GaveUp, u32)> {
     let mut cluster = Cluster::with(n, |settings| {

@@ -26,7 +26,7 @@ fn asks_for_votes(cluster: &Cluster, id: u64) -> bool {
 }
 
 #[test]
-fn the_turns_begin_after_the_leader_at_the_shortest_timeout_and_divide_the_range() {
+fn the_turns_begin_after_the_leader_at_the_minimum_timeout_and_divide_the_range() {
     let cluster = ordered(5, 3);
     for (turn, id) in (0..).zip([4, 5, 1, 2]) {
         assert_eq!(

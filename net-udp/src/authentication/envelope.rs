@@ -80,14 +80,14 @@ impl<'a> Opened<'a> {
 }
 
 /// The payload size that fits into a datagram of `length` bytes, after any authentication overhead.
-pub(crate) fn room(has_keys: bool, length: usize) -> usize {
+pub(crate) fn capacity(has_keys: bool, length: usize) -> usize {
     length.saturating_sub(if has_keys { OVERHEAD } else { 0 })
 }
 
 /// Whether `length` is a valid `max_datagram` setting: small enough for UDP, and large enough for
 /// every message that a node must be able to send.
 pub(crate) fn is_max_datagram(has_keys: bool, length: usize) -> bool {
-    length <= MAX_DATAGRAM && max_payload(room(has_keys, length)) >= MIN_PAYLOAD
+    length <= MAX_DATAGRAM && max_payload(capacity(has_keys, length)) >= MIN_PAYLOAD
 }
 
 /// Wraps `datagram` in an envelope, and passes the result to `send`. If the header is for a ticket

@@ -220,11 +220,11 @@ impl Path {
     pub(super) fn timeout(&self) -> Duration {
         let RoundTrip { mean, deviation } = self.round_trip;
         let least = self.measured.map_or(FIRST_TIMEOUT, |_| MIN_TIMEOUT);
-        (mean * 2 + deviation * 4).clamp(least, self.longest_timeout())
+        (mean * 2 + deviation * 4).clamp(least, self.max_timeout())
     }
 
     /// The upper bound of the retransmission timeout, which also applies to its backoff.
-    pub(super) fn longest_timeout(&self) -> Duration {
+    pub(super) fn max_timeout(&self) -> Duration {
         MAX_TIMEOUT.max(self.shortest * 2)
     }
 

@@ -107,7 +107,7 @@ impl Reassembler {
     ) -> Result<Option<Vec<u8>>, Invalid> {
         let fragment = &run[0];
         let (transfer, shape) = (fragment.transfer, (fragment.total, fragment.size));
-        let has_room = match self.from.get(&from) {
+        let has_capacity = match self.from.get(&from) {
             Some(known) if known.transfer == transfer && (known.total, known.size) != shape => {
                 return Err(Invalid::Malformed);
             }
@@ -119,11 +119,11 @@ impl Reassembler {
             }
             _ => self.begin(now, from, fragment).is_some(),
         };
-        Ok(has_room.then(|| self.store(now, from, run)).flatten())
+        Ok(has_capacity.then(|| self.store(now, from, run)).flatten())
     }
 
     fn store(&mut self, now: Time, from: Source, run: &[Fragment<&[u8]>]) -> Option<Vec<u8>> {
-        if !self.has_room(from, run) {
+        if !self.has_capacity(from, run) {
             self.forget_idle(now);
             return None;
         }
@@ -164,7 +164,7 @@ impl Reassembler {
     }
 
     /// Whether the run can be stored while leaving enough memory to finish the oldest transfer.
-    fn has_room(&self, from: Source, run: &[Fragment<&[u8]>]) -> bool {
+    fn has_capacity(&self, from: Source, run: &[Fragment<&[u8]>]) -> bool {
         let Some(arrival) = self.from.get(&from).filter(|arrival| !arrival.complete) else {
             return true;
         };

@@ -116,7 +116,7 @@ impl OutgoingMessage {
     /// When the next fragment must be sent if no ack arrives first.
     pub(super) fn due(&self, path: &Path) -> Time {
         let has_more = !self.lost.is_empty() || self.unsent < self.arrived.len();
-        if has_more && self.has_room(path) {
+        if has_more && self.has_capacity(path) {
             self.timer.min(path.next_departure())
         } else {
             self.timer
@@ -143,7 +143,7 @@ impl OutgoingMessage {
     }
 
     /// Whether the congestion window allows another fragment.
-    pub(super) fn has_room(&self, path: &Path) -> bool {
+    pub(super) fn has_capacity(&self, path: &Path) -> bool {
         self.unanswered(path) < path.window(self.size)
     }
 
@@ -177,7 +177,7 @@ impl OutgoingMessage {
     /// Records the next transmission, if the window and the pacing allow one. Lost fragments go
     /// first.
     fn next_flight(&mut self, now: Time, path: &mut Path) -> Option<Flight> {
-        if self.probes_left == 0 && !(self.has_room(path) && path.next_departure() <= now) {
+        if self.probes_left == 0 && !(self.has_capacity(path) && path.next_departure() <= now) {
             return None;
         }
         let (index, may_join) = loop {
@@ -328,7 +328,7 @@ impl OutgoingMessage {
     pub(super) fn on_timeout(&mut self, now: Time, path: &Path) {
         self.timeouts += 1;
         let doubled = path.timeout() * (1 << self.timeouts.min(8));
-        self.timer = now + doubled.min(path.longest_timeout());
+        self.timer = now + doubled.min(path.max_timeout());
         self.probes_left = PROBES;
         let mut batched = 0;
         let is_missing = |flight: &&mut Flight| !flight.is_repeated && !self.arrived[flight.index];

@@ -210,7 +210,7 @@ impl FragmentSender {
         let is_free = self.may_overlap(message.content.len())
             && message.has_left_without_loss()
             && !message.has_ack()
-            && message.has_room(&self.path);
+            && message.has_capacity(&self.path);
         is_free.then(|| self.path.next_departure())
     }
 
@@ -287,7 +287,7 @@ impl FragmentSender {
 
     /// The time at which the receiver counts as unreachable, unless an ack arrives first.
     pub(crate) fn ack_deadline(&self) -> Option<Time> {
-        let timeout = self.path.longest_timeout() * TIMEOUTS_UNTIL_GIVEN_UP;
+        let timeout = self.path.max_timeout() * TIMEOUTS_UNTIL_GIVEN_UP;
         Some(self.message.as_ref()?.last_ack + timeout)
     }
 

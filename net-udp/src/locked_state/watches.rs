@@ -77,15 +77,15 @@ impl Watches {
     /// Remembers that `listener` has the answer `known` to `query`.
     pub(crate) fn add(&mut self, now: Time, listener: u64, query: &Bytes, known: AnswerDigest) {
         self.sweep(now);
-        let (has_room, expiry) = (self.count < MAX_WATCHES, now + LIFETIME);
+        let (has_capacity, expiry) = (self.count < MAX_WATCHES, now + LIFETIME);
         match self.queries.get_mut(query) {
-            Some(watched) if has_room || watched.listeners.contains_key(&listener) => {
+            Some(watched) if has_capacity || watched.listeners.contains_key(&listener) => {
                 // The answer has changed, and no pass has seen that yet. It could change back
                 // before the next pass, so neither digest would be right for all listeners.
                 watched.known.take_if(|earlier| *earlier != known);
                 self.count += usize::from(watched.listeners.insert(listener, expiry).is_none());
             }
-            None if has_room && self.bytes + query.len() <= MAX_QUERY_BYTES => {
+            None if has_capacity && self.bytes + query.len() <= MAX_QUERY_BYTES => {
                 let (known, listeners) = (Some(known), [(listener, expiry)].into());
                 (self.queries).insert(query.clone(), Watched { known, listeners });
                 (self.count, self.bytes) = (self.count + 1, self.bytes + query.len());

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use biglock::disk_parts::Sizes;
 use biglock::kv::KvStore;
-use biglock::raft::Room;
+use biglock::raft::UsableSpace;
 use biglock::{Clock, Config, DiskStorage, MemoryStorage, Node, NodeId, Outside, Storage};
 use biglock_doubles::disk::FakeDisk;
 use biglock_doubles::started;
@@ -89,19 +89,21 @@ fn with_keys_a_refusal_is_certain_only_if_every_attempt_was_answered() {
     assert_refused(Err(refusal()));
 }
 
-fn set_room(node: &Node, room: Room) {
+fn set_space(node: &Node, space: UsableSpace) {
     let (monitor, outside) = (node.internals().monitor(), &mut Outside::caller());
-    monitor.enter(outside, "set the room", |state| state.raft.set_room(room));
+    monitor.enter(outside, "set the space", |state| {
+        state.raft.set_space(space)
+    });
 }
 
 /// More puts wait than the client has lanes. They leave singly, or in batches with the deletes.
 #[test]
-fn a_delete_does_not_wait_behind_writes_that_wait_for_room() {
+fn a_delete_does_not_wait_behind_writes_that_wait_for_space() {
     for is_batched in [false, true] {
         let (node, client) = node_on(MemoryStorage::new());
         client.put("b", "1").unwrap();
         let (left, ceiling) = (0, 1 << 30);
-        set_room(&node, Room { left, ceiling });
+        set_space(&node, UsableSpace { left, ceiling });
         let (mut puts, mut deletes) = (Vec::new(), Vec::new());
         for _ in 0..100 {
             puts.push(started(client.put_async("a", "1")));
@@ -115,7 +117,7 @@ fn a_delete_does_not_wait_behind_writes_that_wait_for_room() {
         deletes.into_iter().for_each(|it| block_on(it).unwrap());
         assert_eq!(client.get("a").unwrap(), None);
 
-        set_room(&node, Room::UNLIMITED);
+        set_space(&node, UsableSpace::UNLIMITED);
         puts.into_iter().for_each(|it| block_on(it).unwrap());
     }
 }

@@ -16,8 +16,8 @@ use crate::process::{Program, biglock, run, until};
 #[test]
 fn a_backup_becomes_a_new_cluster_with_the_former_numbers() {
     let mut cluster = Cluster::start(3);
-    let folder = cluster.folder.path().to_owned();
-    let path = |name: &str| folder.join(name).display().to_string();
+    let dir = cluster.dir.path().to_owned();
+    let path = |name: &str| dir.join(name).display().to_string();
     let (file, long) = (path("backup"), "v".repeat(100_000));
     cluster.expect(&["put", "fruit", &long], "");
     let taken = cluster.run(&["backup", &file, "--json"]);
@@ -38,12 +38,12 @@ fn a_backup_becomes_a_new_cluster_with_the_former_numbers() {
     fs::write(&cut, &bytes[..bytes.len() - 1]).expect("a file");
     run(&["restore", &cut, "--check"]).failed_with(&["is truncated"]);
     run(&["restore", &cut, "--id=1", "--into", &deep]).failed_with(&["is truncated"]);
-    assert!(!folder.join("a").exists());
+    assert!(!dir.join("a").exists());
     run(&["restore", &file, "--check"]).succeeded();
     let restore = || run(&["restore", &file, "--id=1", "--into", &path("1")]);
     restore().failed_with(&["is not empty"]);
     for id in ["1", "2"] {
-        fs::remove_dir_all(path(id)).expect("a folder");
+        fs::remove_dir_all(path(id)).expect("a directory");
     }
     let restored = restore();
     restored.succeeded();
@@ -103,8 +103,8 @@ fn a_backup_passes_through_pipes() {
     cluster.nodes.clear();
 
     for input in ["-", "/dev/stdin"] {
-        let into = cluster.folder.path().join("1");
-        fs::remove_dir_all(&into).expect("a folder");
+        let into = cluster.dir.path().join("1");
+        fs::remove_dir_all(&into).expect("a directory");
         let into = format!("--into={}", into.display());
         let restored = with_input(&["restore", input, "--id=1", &into], &taken.stdout);
         assert!(restored.status.success(), "{restored:?}");
@@ -144,10 +144,10 @@ fn a_piped_backup_that_breaks_off_fails_and_is_refused() {
 
 #[test]
 fn a_signal_ends_a_restore_whose_pipe_is_silent() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let into = format!("--into={}", folder.path().display());
+    let dir = tempfile::tempdir().expect("a directory");
+    let into = format!("--into={}", dir.path().display());
     let restore = Program::start(&mut biglock(&["restore", "-", "--id=1", &into]));
-    until(|| folder.path().join("biglock.unfinished").exists());
+    until(|| dir.path().join("biglock.unfinished").exists());
     restore.signal(Signal::TERM);
     restore.ended().failed_with(&[]);
 }
@@ -155,8 +155,8 @@ fn a_signal_ends_a_restore_whose_pipe_is_silent() {
 #[test]
 fn a_complete_backup_stays() {
     let cluster = Cluster::start(1);
-    let folder = cluster.folder.path().display();
-    let file = format!("{folder}/snapshot-monday.old");
+    let dir = cluster.dir.path().display();
+    let file = format!("{dir}/snapshot-monday.old");
     let servers = format!("--servers={}", cluster.servers(1));
     let (reader, closed) = std::io::pipe().expect("a pipe");
     drop(reader);
@@ -164,15 +164,15 @@ fn a_complete_backup_stays() {
     let taken = backup.stdout(closed).output().expect("it runs");
     assert_failed(&taken, "is complete");
 
-    run(&["restore", &file, "--id=1", &format!("--into={folder}")]).succeeded();
+    run(&["restore", &file, "--id=1", &format!("--into={dir}")]).succeeded();
     run(&["restore", &file, "--check"]).succeeded();
 }
 
 #[test]
-fn no_node_starts_on_a_folder_whose_restore_was_killed() {
-    let folder = tempfile::tempdir().expect("a folder");
-    fs::write(folder.path().join("biglock.unfinished"), "").expect("a file");
-    let data = format!("--data={}", folder.path().display());
+fn no_node_starts_on_a_directory_whose_restore_was_killed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("biglock.unfinished"), "").expect("a file");
+    let data = format!("--data={}", dir.path().display());
     let node = [
         "node",
         "--id=1",

@@ -48,8 +48,8 @@ fn keys_survive_a_crash_of_all_nodes() {
 
 #[test]
 fn put_takes_its_value_from_a_file_or_a_pipe() {
-    let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
-    let file = folder.path().join("value");
+    let (cluster, dir) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let file = dir.path().join("value");
     let flag = format!("--value-file={}", file.display());
     cluster
         .run(&["put", "a", &flag])
@@ -209,7 +209,7 @@ fn a_node_is_added_leads_and_another_is_removed() {
     back.failed_with(&["an --id that this cluster has never used"]);
     old.signal(Signal::KILL);
     old.ended();
-    fs::remove_dir_all(cluster.folder.path().join("1")).expect("the node has stopped");
+    fs::remove_dir_all(cluster.dir.path().join("1")).expect("the node has stopped");
     let _new = cluster.node(1, 3, &["--join"]);
     add(&cluster).failed_with(&["node 1 was a member before", "has never used"]);
 }

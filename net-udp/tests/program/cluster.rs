@@ -23,11 +23,11 @@ pub fn node_command(id: usize, listen: &str, peers: &str, data: &Path) -> Comman
     command
 }
 
-/// Nodes with durable storage, in a temporary folder.
+/// Nodes with durable storage, in a temporary directory.
 pub struct Cluster {
     pub nodes: Vec<Program>,
     pub addresses: Vec<String>,
-    pub folder: TempDir,
+    pub dir: TempDir,
     _ports: Ports,
 }
 
@@ -38,7 +38,7 @@ impl Cluster {
         Cluster {
             nodes: Vec::new(),
             addresses: ports.addresses().iter().map(ToString::to_string).collect(),
-            folder: tempfile::tempdir().expect("a folder"),
+            dir: tempfile::tempdir().expect("a directory"),
             _ports: ports,
         }
     }
@@ -58,19 +58,19 @@ impl Cluster {
         Program::start_node(self.command(id, &self.servers(count)).args(args))
     }
 
-    /// A command that runs a node at its address and in its folder.
+    /// A command that runs a node at its address and in its directory.
     pub fn command(&self, id: usize, peers: &str) -> Command {
         node_command(id, &self.addresses[id - 1], peers, &self.data(id))
     }
 
     pub fn data(&self, id: usize) -> PathBuf {
-        self.folder.path().join(id.to_string())
+        self.dir.path().join(id.to_string())
     }
 
     /// Writes a key file that only its owner can read, and returns the flag that names it.
     pub fn key_file(&self, name: &str, text: &str) -> String {
-        let (folder, path) = (self.folder.path(), self.folder.path().join(name));
-        let file = tempfile::NamedTempFile::new_in(folder).expect("a file");
+        let (dir, path) = (self.dir.path(), self.dir.path().join(name));
+        let file = tempfile::NamedTempFile::new_in(dir).expect("a file");
         std::fs::write(&file, text).expect("a file");
         file.persist(&path).expect("a file");
         format!("--key-file={}", path.display())

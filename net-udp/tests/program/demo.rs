@@ -11,12 +11,12 @@ use tempfile::TempDir;
 
 use crate::process::{Program, all_gone, biglock, kill, run, until};
 
-/// Starts a demo of three nodes in a separate temporary folder.
+/// Starts a demo of three nodes in a separate temporary directory.
 fn demo(args: &[&str]) -> (Program, TempDir) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let mut command = biglock(&["demo", "--nodes=3", "--seed=1"]);
-    let demo = Program::start(command.args(args).env("TMPDIR", folder.path()));
-    (demo, folder)
+    let demo = Program::start(command.args(args).env("TMPDIR", dir.path()));
+    (demo, dir)
 }
 
 /// The process ids of the nodes, once all have been started.
@@ -34,9 +34,9 @@ fn process_in(line: &str) -> Option<u32> {
     rest.split(',').next()?.parse().ok()
 }
 
-fn is_empty(folder: &Path) -> bool {
-    fs::read_dir(folder)
-        .expect("the folder exists")
+fn is_empty(dir: &Path) -> bool {
+    fs::read_dir(dir)
+        .expect("the directory exists")
         .next()
         .is_none()
 }
@@ -46,7 +46,7 @@ fn the_demo_kills_two_leaders_and_reports_both_failovers() {
     let json = tempfile::NamedTempFile::new().expect("a file");
     let path = json.path().to_str().expect("a plain path");
     // With the default timeouts, no leader on a busy machine lasts long enough for a write.
-    let (demo, folder) = demo(&[
+    let (demo, dir) = demo(&[
         "--rounds=2",
         "--election-timeout-min-ms=1000",
         "--election-timeout-max-ms=2000",
@@ -74,7 +74,7 @@ fn the_demo_kills_two_leaders_and_reports_both_failovers() {
         "no colours without a terminal: {ended:?}"
     );
     all_gone(&pids);
-    assert!(is_empty(folder.path()));
+    assert!(is_empty(dir.path()));
 
     let text = fs::read_to_string(path).expect("the file was written");
     let summary: Value = serde_json::from_str(&text).expect("JSON");
@@ -130,10 +130,10 @@ fn the_demo_kills_random_nodes_and_finds_all_writes() {
     let json = tempfile::NamedTempFile::new().expect("a file");
     let path = json.path().to_str().expect("a plain path");
     let any = ["--kill=any", "--pause-ms=0"];
-    let (first, folder) = demo(&[&any[..], &["--rounds=8", "--json", path]].concat());
+    let (first, dir) = demo(&[&any[..], &["--rounds=8", "--json", path]].concat());
     let ended = first.ended();
     ended.succeeded();
-    assert!(is_empty(folder.path()));
+    assert!(is_empty(dir.path()));
     for words in ["over 8 rounds", "none was lost, and none applied twice"] {
         assert!(
             ended.stdout.contains(words),
@@ -154,7 +154,7 @@ fn the_demo_kills_random_nodes_and_finds_all_writes() {
     assert_eq!(summary["checked"]["processes"], 3 + restarts, "{text}");
     assert_eq!(summary["kill"], "any", "{text}");
 
-    let (again, _folder) = demo(&[&any[..], &["--rounds=2"]].concat());
+    let (again, _dir) = demo(&[&any[..], &["--rounds=2"]].concat());
     let again = again.ended();
     assert_eq!(
         killed(&again.stdout),
@@ -166,7 +166,7 @@ fn the_demo_kills_random_nodes_and_finds_all_writes() {
 #[test]
 fn ctrl_c_leaves_no_process_and_no_file() {
     for signal in [Signal::INT, Signal::TERM] {
-        let (demo, folder) = demo(&["--rounds=1000"]);
+        let (demo, dir) = demo(&["--rounds=1000"]);
         let pids = processes(&demo);
         demo.line(&["round 1", "kill -9"]);
         demo.signal(signal);
@@ -177,14 +177,14 @@ fn ctrl_c_leaves_no_process_and_no_file() {
             "{ended:?}"
         );
         all_gone(&pids);
-        assert!(is_empty(folder.path()));
+        assert!(is_empty(dir.path()));
     }
 }
 
 #[test]
 fn sigkill_leaves_no_process_and_no_file() {
-    // While all nodes run, and while one is dead, so that no process uses its data folder. The last
-    // case races with the restart of that node.
+    // While all nodes run, and while one is dead, so that no process uses its data directory. The
+    // last case races with the restart of that node.
     let slow = [
         "--pause-ms=0",
         "--election-timeout-min-ms=1500",
@@ -195,7 +195,7 @@ fn sigkill_leaves_no_process_and_no_file() {
         (&slow, "kill -9 node"),
         (&slow, "after the kill"),
     ] {
-        let (demo, folder) = demo(&[&["--rounds=1000"], args].concat());
+        let (demo, dir) = demo(&[&["--rounds=1000"], args].concat());
         let mut pids = processes(&demo);
         demo.line(&[line]);
         demo.signal(Signal::KILL);
@@ -205,21 +205,21 @@ fn sigkill_leaves_no_process_and_no_file() {
         pids.extend(ended.stdout.lines().filter_map(process_in));
         all_gone(&pids);
         // It may also have died before it reported that restart. The new process then recreates
-        // the folder, and removes it again when it stops.
-        until(|| is_empty(folder.path()));
+        // the directory, and removes it again when it stops.
+        until(|| is_empty(dir.path()));
     }
 }
 
 #[test]
 fn a_node_that_exits_by_itself_ends_the_demo() {
-    let (demo, folder) = demo(&["--rounds=1000", "--pause-ms=60000"]);
+    let (demo, dir) = demo(&["--rounds=1000", "--pause-ms=60000"]);
     let pids = processes(&demo);
     demo.line(&["LEADS term"]);
     kill(pids[1], Signal::KILL);
     demo.ended()
         .failed_with(&["node 2 ended by itself", "signal: 9"]);
     all_gone(&pids);
-    assert!(is_empty(folder.path()));
+    assert!(is_empty(dir.path()));
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn takes_the_address_of_a_killed_node() -> bool {
         "--election-timeout-min-ms=1500",
         "--election-timeout-max-ms=2000",
     ];
-    let (demo, folder) = demo(&[&["--rounds=1", "--pause-ms=0"], &slow[..]].concat());
+    let (demo, dir) = demo(&[&["--rounds=1", "--pause-ms=0"], &slow[..]].concat());
     let started = |node: u64| demo.line(&[&format!("node {node}"), "started: process"]);
     let lines: Vec<String> = (1..=3).map(started).collect();
     let killed = demo.line(&["round 1", "kill -9 node"]);
@@ -261,13 +261,13 @@ fn takes_the_address_of_a_killed_node() -> bool {
     drop(taken);
     demo.line(&["all 3 nodes follow one leader again"]);
     demo.ended().succeeded();
-    assert!(is_empty(folder.path()));
+    assert!(is_empty(dir.path()));
     true
 }
 
 #[test]
 fn sigquit_makes_every_node_print_its_threads() {
-    let (demo, _folder) = demo(&["--rounds=1000", "--pause-ms=60000"]);
+    let (demo, _dir) = demo(&["--rounds=1000", "--pause-ms=60000"]);
     processes(&demo);
     demo.line(&["LEADS term"]);
     demo.signal(Signal::QUIT);

@@ -42,7 +42,7 @@ fn assert_names_the_limit(args: &[&str], reset: impl Fn()) {
 fn each_command_names_the_limit() {
     let mut cluster = Cluster::start(2);
     cluster.expect(&["put", "a", "1"], "");
-    let path = |name| cluster.folder.path().join(name).display().to_string();
+    let path = |name| cluster.dir.path().join(name).display().to_string();
     let [backup, new, trace, old] = ["backup", "new", "trace", "1"].map(path);
     let reset = || {
         let _ = fs::remove_dir_all(&new);

@@ -55,7 +55,7 @@ fn client_commands_read_each_variable_unless_its_flag_is_given() {
 #[test]
 fn a_configuration_file_and_the_commands_for_nodes_ignore_the_variables() {
     let (cluster, wrong) = (Cluster::reserve(1), ("wrong", "missing"));
-    let path = |name| cluster.folder.path().join(name).display().to_string();
+    let path = |name| cluster.dir.path().join(name).display().to_string();
     let [file, data, backup, restored, recovered] = ["toml", "data", "b", "r1", "r2"].map(path);
     let (at, servers) = (&cluster.addresses[0], cluster.servers(1));
     let text = format!("id = 1\nlisten = '{at}'\npeers = ['{servers}']\ndata = '{data}'");

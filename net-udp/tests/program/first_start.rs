@@ -78,7 +78,7 @@ fn expect_reason(cluster: &Cluster, words: &str) {
 }
 
 #[test]
-fn a_founder_names_the_member_that_holds_it_back() {
+fn an_initial_member_names_the_member_that_holds_it_back() {
     let mut cluster = Cluster::reserve(4);
     cluster.nodes = vec![cluster.node(1, 3, &[]), cluster.node(2, 3, &[])];
     expect_reason(&cluster, "node 3 has not answered");

@@ -32,17 +32,17 @@ const RESERVED: [&str; 11] = [
     "received-snapshot-000000000007-2-3.new",
 ];
 
-fn put_files(folder: &Path, names: &[&str]) {
-    fs::create_dir_all(folder).expect("a directory");
+fn put_files(dir: &Path, names: &[&str]) {
+    fs::create_dir_all(dir).expect("a directory");
     for name in names {
-        fs::write(folder.join(name), "mine").expect("a file");
+        fs::write(dir.join(name), "mine").expect("a file");
     }
 }
 
 #[track_caller]
-fn assert_intact(folder: &Path, names: &[&str]) {
+fn assert_intact(dir: &Path, names: &[&str]) {
     for name in names {
-        let content = fs::read_to_string(folder.join(name));
+        let content = fs::read_to_string(dir.join(name));
         assert_eq!(content.ok().as_deref(), Some("mine"), "{name}");
     }
 }
@@ -51,7 +51,7 @@ fn assert_intact(folder: &Path, names: &[&str]) {
 fn source() -> Cluster {
     let mut cluster = Cluster::start(2);
     cluster.expect(&["put", "a", "1"], "");
-    let backup = cluster.folder.path().join("backup");
+    let backup = cluster.dir.path().join("backup");
     cluster
         .run(&["backup", backup.to_str().expect("UTF-8")])
         .succeeded();
@@ -61,11 +61,11 @@ fn source() -> Cluster {
 
 const COMMANDS: [&str; 3] = ["init", "restore", "recover"];
 
-/// Creates a data directory for node 1 in `folder`, with one of the `COMMANDS`.
-fn create(command: &str, source: &Cluster, folder: &Path) -> Ended {
+/// Creates a data directory for node 1 in `dir`, with one of the `COMMANDS`.
+fn create(command: &str, source: &Cluster, dir: &Path) -> Ended {
     let text = |path: &Path| path.display().to_string();
-    let (into, data) = (text(folder), text(&source.data(1)));
-    let backup = text(&source.folder.path().join("backup"));
+    let (into, data) = (text(dir), text(&source.data(1)));
+    let backup = text(&source.dir.path().join("backup"));
     let (listen, peers) = (&source.addresses[0], source.servers(1));
     let args: &[&str] = match command {
         "init" => &[
@@ -88,13 +88,13 @@ fn no_command_and_no_node_deletes_a_file_with_a_similar_name() {
     let source = source();
     for command in COMMANDS {
         let mut cluster = Cluster::reserve(1);
-        let folder = cluster.data(1);
-        put_files(&folder, &SIMILAR);
-        create(command, &source, &folder).succeeded();
+        let dir = cluster.data(1);
+        put_files(&dir, &SIMILAR);
+        create(command, &source, &dir).succeeded();
         cluster.nodes.push(cluster.node(1, 1, &[]));
         cluster.expect(&["put", "a", "2"], "");
         cluster.run(&["snapshot"]).succeeded();
-        assert_intact(&folder, &SIMILAR);
+        assert_intact(&dir, &SIMILAR);
     }
 }
 
@@ -102,12 +102,12 @@ fn no_command_and_no_node_deletes_a_file_with_a_similar_name() {
 fn a_directory_with_a_reserved_name_is_refused_and_stays_unchanged() {
     let source = source();
     for name in RESERVED {
-        let folder = tempfile::tempdir().expect("a directory");
-        put_files(folder.path(), &[name]);
+        let dir = tempfile::tempdir().expect("a directory");
+        put_files(dir.path(), &[name]);
         for command in COMMANDS {
-            create(command, &source, folder.path()).failed_with(&[name, "move it"]);
-            assert_intact(folder.path(), &[name]);
-            assert_eq!(fs::read_dir(&folder).expect("a directory").count(), 1);
+            create(command, &source, dir.path()).failed_with(&[name, "move it"]);
+            assert_intact(dir.path(), &[name]);
+            assert_eq!(fs::read_dir(&dir).expect("a directory").count(), 1);
         }
     }
 }
@@ -116,11 +116,11 @@ fn a_directory_with_a_reserved_name_is_refused_and_stays_unchanged() {
 fn what_an_interrupted_run_has_left_does_not_block_the_next() {
     let source = source();
     for command in COMMANDS {
-        let folder = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("a directory");
         for name in ["lock", "biglock.writes", "log.new"] {
-            fs::write(folder.path().join(name), "").expect("a file");
+            fs::write(dir.path().join(name), "").expect("a file");
         }
-        create(command, &source, folder.path()).succeeded();
+        create(command, &source, dir.path()).succeeded();
     }
 }
 
@@ -128,31 +128,31 @@ fn what_an_interrupted_run_has_left_does_not_block_the_next() {
 fn an_interrupted_run_excuses_no_name_that_it_cannot_have_left() {
     let source = source();
     for name in RESERVED.into_iter().filter(|name| *name != "log.new") {
-        let folder = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("a directory");
         for command in COMMANDS {
-            let folder = folder.path().join(command);
-            put_files(&folder, &[name]);
-            fs::write(folder.join("biglock.writes"), "").expect("a file");
-            create(command, &source, &folder).failed_with(&[name, "move it"]);
-            assert_intact(&folder, &[name]);
+            let dir = dir.path().join(command);
+            put_files(&dir, &[name]);
+            fs::write(dir.join("biglock.writes"), "").expect("a file");
+            create(command, &source, &dir).failed_with(&[name, "move it"]);
+            assert_intact(&dir, &[name]);
         }
     }
 }
 
 #[test]
 fn the_advice_for_a_killed_restore_names_exactly_its_files() {
-    let (source, folder) = (source(), tempfile::tempdir().expect("a directory"));
-    let folder = folder.path();
-    put_files(folder, &SIMILAR);
-    put_files(folder, &RESERVED);
-    put_files(folder, &["biglock.unfinished", "biglock.writes"]);
-    let refused = create("restore", &source, folder).stderr;
+    let (source, dir) = (source(), tempfile::tempdir().expect("a directory"));
+    let dir = dir.path();
+    put_files(dir, &SIMILAR);
+    put_files(dir, &RESERVED);
+    put_files(dir, &["biglock.unfinished", "biglock.writes"]);
+    let refused = create("restore", &source, dir).stderr;
     let (_, files) = refused.split_once("in this order: ").expect("the advice");
     for name in files.trim().split(", ") {
-        fs::remove_file(folder.join(name)).expect("a file");
+        fs::remove_file(dir.join(name)).expect("a file");
     }
-    create("restore", &source, folder).succeeded();
-    assert_intact(folder, &SIMILAR);
+    create("restore", &source, dir).succeeded();
+    assert_intact(dir, &SIMILAR);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Nodes whose data folders or keys do not belong together.
+//! Nodes whose data directories or keys do not belong together.
 
 use std::fs;
 use std::time::Duration;
@@ -8,12 +8,11 @@ use biglock_udp::{Keys, query_status_with_keys};
 use crate::cluster::{Cluster, PATIENT, node_command};
 use crate::process::{Program, run, run_until, until};
 
-/// Waits until all nodes know the folders of the others.
+/// Waits until all nodes know the directories of the others.
 pub fn registered(cluster: &Cluster, count: usize) {
-    let folder = |id: usize| cluster.folder.path().join(id.to_string());
-    // With the folders of all members, the file is longer.
-    let knows =
-        |id| fs::read(folder(id).join("identity.biglock")).is_ok_and(|bytes| bytes.len() > 60);
+    let dir = |id: usize| cluster.dir.path().join(id.to_string());
+    // With the directories of all members, the file is longer.
+    let knows = |id| fs::read(dir(id).join("identity.biglock")).is_ok_and(|bytes| bytes.len() > 60);
     until(|| (1..=count).all(knows));
 }
 
@@ -32,33 +31,39 @@ fn start(cluster: &Cluster, id: usize, more: &[&str]) -> Program {
 }
 
 #[test]
-fn a_node_without_its_folder_is_refused_and_so_is_its_id() {
+fn a_node_without_its_directory_is_refused_and_so_is_its_id() {
     let mut cluster = Cluster::start(3);
     cluster.expect(&["put", "a", "1"], "");
     registered(&cluster, 3);
 
     let lost = cluster.nodes.pop().expect("three nodes");
     drop(lost);
-    let folder = cluster.folder.path().join("3");
-    fs::remove_dir_all(&folder).unwrap();
+    let dir = cluster.dir.path().join("3");
+    fs::remove_dir_all(&dir).unwrap();
     let empty = start(&cluster, 3, &[]);
-    empty.error_line(&["knows this node by another data folder"]);
+    empty.error_line(&["knows this node by another data directory"]);
     let [first, _, third, unused] = cluster.addresses.as_slice() else {
         panic!("three addresses and a spare one");
     };
     let remedy = "remove the node from the cluster, and add a node with a new ID";
-    wait_for_status(third, &["knows this node by another data folder", remedy]);
-    wait_for_status(first, &["refuses", "node 3 has another data folder"]);
+    wait_for_status(
+        third,
+        &["knows this node by another data directory", remedy],
+    );
+    wait_for_status(first, &["refuses", "node 3 has another data directory"]);
     // Its clients learn the reason, too.
     let servers = format!("--servers=3={third}");
     for list in [&servers, &format!("--servers={unused},{third}")] {
         let ended = run_until(&["get", "a", list, "--timeout-ms=1500"], remedy);
-        ended.exited_with(5, &["node 3 has no leader", "another data folder", remedy]);
+        ended.exited_with(
+            5,
+            &["node 3 has no leader", "another data directory", remedy],
+        );
     }
 
     cluster.run(&["members", "remove", "3"]).succeeded();
     drop(empty);
-    fs::remove_dir_all(&folder).unwrap();
+    fs::remove_dir_all(&dir).unwrap();
     let _again = start(&cluster, 3, &["--join"]);
     for force in [&[][..], &["--force"]] {
         let added = cluster.run(&[&["members", "add", &format!("3={third}")], force].concat());
@@ -128,7 +133,7 @@ fn an_address_in_the_lists_of_two_clusters_is_noticed_in_both() {
     for address in &other.addresses[..2] {
         wait_for_status(address, &["node 3 knows this node by another"]);
     }
-    one.nodes[2].error_line(&["has another data folder"]);
+    one.nodes[2].error_line(&["has another data directory"]);
     one.expect(&["get", "a"], "one\n");
     let servers = format!("--servers=3={}", one.addresses[2]);
     let ended = run(&["get", "a", &servers, "--timeout-ms=30000"]);

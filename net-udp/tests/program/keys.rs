@@ -22,7 +22,7 @@ fn run_with(variables: &[(&str, &str)], args: &[&str]) -> Ended {
 }
 
 fn path(cluster: &Cluster, name: &str) -> String {
-    cluster.folder.path().join(name).display().to_string()
+    cluster.dir.path().join(name).display().to_string()
 }
 
 #[test]

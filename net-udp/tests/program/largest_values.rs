@@ -29,7 +29,7 @@ fn a_node_and_its_clients_work_with_the_largest_values() {
         let (number, timeout) = (flag(("cluster", MAX)), flag(("timeout-ms", MAX)));
         let _others = [1, 3].map(|id| cluster.node(id, 3, &[PATIENT[0], PATIENT[1], &number]));
         // The first election needs the vote of node 2, which an endless lease would withhold.
-        let founder = cluster.node(2, 3, &[PATIENT[0], PATIENT[1], &number]);
+        let initial_member = cluster.node(2, 3, &[PATIENT[0], PATIENT[1], &number]);
         run(&[
             "members",
             "--servers",
@@ -38,7 +38,7 @@ fn a_node_and_its_clients_work_with_the_largest_values() {
             &timeout,
         ])
         .succeeded();
-        drop(founder);
+        drop(initial_member);
         let datagram = ("max-datagram", MAX_DATAGRAM as u64);
         let others = [
             ("cluster", MAX),
@@ -49,7 +49,7 @@ fn a_node_and_its_clients_work_with_the_largest_values() {
         let (settings, servers) = (TIMES.into_iter().chain(others), cluster.servers(3));
         let mut command = cluster.command(2, &servers);
         if is_in_file {
-            let path = cluster.folder.path().join("node.toml");
+            let path = cluster.dir.path().join("node.toml");
             let lines = settings.map(|(name, value)| format!("{name} = {value}\n"));
             fs::write(&path, String::from_iter(lines)).unwrap();
             command.arg("--config").arg(path);
@@ -65,7 +65,7 @@ fn a_node_and_its_clients_work_with_the_largest_values() {
         until(|| client(&["transfer", "2"]).status.success());
         client(&["list", &flag(("limit", usize::MAX as u64))]).succeeded();
         client(&["snapshot"]).succeeded();
-        let backup = cluster.folder.path().join("backup");
+        let backup = cluster.dir.path().join("backup");
         let wait = flag(("snapshot-timeout-ms", MAX));
         client(&["backup", backup.to_str().unwrap(), &wait]).succeeded();
         client(&["transfer", &MAX.to_string()]).failed_with(&["is not a member"]);

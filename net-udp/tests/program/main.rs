@@ -1,5 +1,5 @@
 //! Tests of the program `biglock` as a user runs it: real processes, signals and files, on loopback
-//! and in temporary folders.
+//! and in temporary directories.
 
 // On Windows, an ignored test of the program reports that these are left out.
 #![cfg(unix)]

@@ -25,7 +25,7 @@ fn servers(addresses: &[(usize, &str)]) -> String {
 
 /// All nodes keep their first `--peers`.
 #[test]
-fn a_founder_moves_to_another_address() {
+fn an_initial_member_moves_to_another_address() {
     let mut cluster = Cluster::start(3);
     cluster.expect(&["put", "a", "1"], "");
     let new = cluster.addresses[3].clone();

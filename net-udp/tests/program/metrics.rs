@@ -32,9 +32,9 @@ fn the_documented_export_shows_a_dead_node_as_dead() {
     let export = || {
         let mut shell = isolated_command("sh");
         shell.args(["-ec", &script, env!("CARGO_BIN_EXE_biglock")]);
-        let ended = Program::start(shell.current_dir(&cluster.folder)).ended();
+        let ended = Program::start(shell.current_dir(&cluster.dir)).ended();
         ended.succeeded();
-        fs::read_to_string(cluster.folder.path().join("biglock.prom")).expect("the export")
+        fs::read_to_string(cluster.dir.path().join("biglock.prom")).expect("the export")
     };
     let up = |value: u8| format!("biglock_up{{address=\"{at}\"}} {value}");
 
@@ -52,13 +52,13 @@ fn the_documented_export_shows_a_dead_node_as_dead() {
 
 #[test]
 fn the_documented_export_keeps_the_previous_file_if_the_output_is_incomplete() {
-    let (folder, file) = (tempfile::tempdir().unwrap(), "biglock.prom");
+    let (dir, file) = (tempfile::tempdir().unwrap(), "biglock.prom");
     // Runs the script with a shell function in place of the binary.
     let export = |body: &str| {
         let script = format!("biglock() {{ {body}; }}\n{}", script_for(file));
         let mut shell = Command::new("sh");
-        Program::start(shell.args(["-c", &script]).current_dir(&folder)).ended();
-        fs::read_to_string(folder.path().join(file)).expect("the export")
+        Program::start(shell.args(["-c", &script]).current_dir(&dir)).ended();
+        fs::read_to_string(dir.path().join(file)).expect("the export")
     };
     let complete = "biglock_up{address=\"a\"} 1\n";
     assert_eq!(export(r#"echo 'biglock_up{address="a"} 1'"#), complete);

@@ -48,9 +48,9 @@ fn address(node: &Program) -> String {
 
 #[test]
 fn a_node_reports_every_change_and_loads_its_vote_again() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     for run in 1..=2 {
-        let data = folder.path().join("data");
+        let data = dir.path().join("data");
         let node = durable(&data);
         let (before, now) = (run - 1, run);
         let voted = if before == 0 { "null" } else { "1" };
@@ -75,7 +75,7 @@ fn durable(data: &Path) -> Program {
     Program::start(&mut on(data))
 }
 
-/// The only node of its cluster, with its data in this folder.
+/// The only node of its cluster, with its data in this directory.
 fn on(data: &Path) -> Command {
     let mut command = biglock(&ALONE);
     command.args(["--events", "--data"]).arg(data);
@@ -85,18 +85,18 @@ fn on(data: &Path) -> Command {
 
 /// A node that restarts with fewer peers would acknowledge writes that the others never receive.
 #[test]
-fn a_data_folder_keeps_the_initial_members() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn a_data_directory_keeps_the_initial_members() {
+    let dir = tempfile::tempdir().expect("a directory");
     let others = Silent::nodes(&[2, 3]);
     let node = Program::start_node(
         biglock(&["node", "--id=1", "--listen=127.0.0.1:0", "--events"])
             .args(["--peers", &others.peers, "--peers=1=127.0.0.1:1"])
             .arg("--data")
-            .arg(folder.path()),
+            .arg(dir.path()),
     );
     node.signal(Signal::TERM);
     node.ended().succeeded();
-    durable(folder.path()).ended().gave_up(&[
+    durable(dir.path()).ended().gave_up(&[
         "members 1, 2, 3",
         "`peers` lists the members; node 1 always counts",
     ]);
@@ -108,7 +108,7 @@ fn a_new_node_is_no_cluster_of_one_at_the_address_of_another() {
     let cluster = Cluster::reserve(2);
     let listen = format!("--listen={}", cluster.addresses[0]);
     let other = format!("--peers=1={}", cluster.addresses[1]);
-    let data = cluster.folder.path().join("data");
+    let data = cluster.dir.path().join("data");
     let data = data.to_str().expect("a plain path");
     let words = [
         "`peers` lists only node 1, at",
@@ -186,17 +186,17 @@ fn a_node_prints_when_it_is_ready_and_its_members() {
 }
 
 #[test]
-fn only_one_process_can_use_a_data_folder() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let first = durable(folder.path());
+fn only_one_process_can_use_a_data_directory() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let first = durable(dir.path());
     first.line(&["started"]);
     let refused = || {
-        let path = folder.path().to_str().expect("a plain path");
-        let second = durable(folder.path()).ended();
+        let path = dir.path().to_str().expect("a plain path");
+        let second = durable(dir.path()).ended();
         second.failed_with(&["storage", path, "is in use"]);
     };
     refused();
-    fs::remove_file(folder.path().join("lock")).expect("the file exists");
+    fs::remove_file(dir.path().join("lock")).expect("the file exists");
     refused();
 }
 
@@ -308,10 +308,10 @@ fn a_node_can_stop_with_its_standard_input() {
 }
 
 #[test]
-fn a_node_removes_the_scratch_folder_only_if_its_supervisor_is_gone() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("scratch/node-1");
-    let scratch = data.parent().expect("a folder");
+fn a_node_removes_the_scratch_directory_only_if_its_supervisor_is_gone() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("scratch/node-1");
+    let scratch = data.parent().expect("a directory");
     let start = || {
         let mut command = on(&data);
         command
@@ -329,7 +329,7 @@ fn a_node_removes_the_scratch_folder_only_if_its_supervisor_is_gone() {
     let mut node = start();
     node.close_stdin();
     node.ended().succeeded();
-    assert!(!scratch.exists() && folder.path().exists());
+    assert!(!scratch.exists() && dir.path().exists());
 }
 
 #[test]

@@ -80,7 +80,7 @@ impl Nodes {
 
     /// Copies the directory of a node, which is stopped meanwhile.
     fn save(&mut self, id: usize) -> PathBuf {
-        let saved = self.cluster.folder.path().join(format!("saved-{id}"));
+        let saved = self.cluster.dir.path().join(format!("saved-{id}"));
         self.stop(id);
         fs::create_dir(&saved).expect("a directory");
         for file in fs::read_dir(self.cluster.data(id)).expect("a directory") {
@@ -271,7 +271,7 @@ fn old_nodes_serve_nothing_until_a_mistaken_recovery_is_undone() {
 
 /// Restores a backup of the running cluster, stops node 1, and starts the result at its address.
 fn restore_in_place_of_the_first(nodes: &mut Nodes) -> Program {
-    let backup = nodes.cluster.folder.path().join("backup");
+    let backup = nodes.cluster.dir.path().join("backup");
     let (backup, data) = (backup.to_str().unwrap(), nodes.cluster.data(9));
     nodes.run(&["backup", backup]).succeeded();
     nodes.stop(1);

@@ -12,7 +12,7 @@ struct Restricted(PathBuf);
 
 impl Restricted {
     /// If the tests run as root, also makes the programs that this thread starts obey permissions.
-    fn to(mode: u32, folder: PathBuf) -> Restricted {
+    fn to(mode: u32, dir: PathBuf) -> Restricted {
         #[cfg(target_os = "linux")]
         if rustix::process::geteuid().is_root() {
             use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
@@ -20,8 +20,8 @@ impl Restricted {
                 remove_capability_from_bounding_set(capability).expect("root may drop it");
             }
         }
-        fs::set_permissions(&folder, Permissions::from_mode(mode)).expect("a directory");
-        Restricted(folder)
+        fs::set_permissions(&dir, Permissions::from_mode(mode)).expect("a directory");
+        Restricted(dir)
     }
 }
 
@@ -81,7 +81,7 @@ fn a_node_that_cannot_create_files_warns_at_its_start_and_names_the_remedy_at_it
     let _snapshot = Program::start(&mut biglock(&["snapshot", &servers]));
     let ended = cluster.nodes.remove(0).ended();
     ended.failed_with(&["a write failed", remedy]);
-    assert!(!ended.stderr.contains("the disk has room"), "{ended:?}");
+    assert!(!ended.stderr.contains("the disk has space"), "{ended:?}");
 }
 
 #[test]
@@ -100,16 +100,16 @@ fn recover_does_not_call_a_directory_empty_if_it_cannot_examine_the_files() {
 #[test]
 fn commands_that_cannot_write_their_result_name_the_remedy() {
     let cluster = Cluster::start(1);
-    let path = |name| cluster.folder.path().join(name).display().to_string();
-    let [backup, folder, inside] = ["backup", "restricted", "restricted/new"].map(path);
+    let path = |name| cluster.dir.path().join(name).display().to_string();
+    let [backup, dir, inside] = ["backup", "restricted", "restricted/new"].map(path);
     cluster.run(&["backup", &backup]).succeeded();
-    fs::create_dir(&folder).expect("a directory");
-    let _restricted = Restricted::to(0o500, folder.clone().into());
+    fs::create_dir(&dir).expect("a directory");
+    let _restricted = Restricted::to(0o500, dir.clone().into());
     let restore = |into| run(&["restore", &backup, "--id=1", "--into", into]);
     for ended in [
         cluster.run(&["backup", &inside]),
         restore(&inside),
-        restore(&folder),
+        restore(&dir),
     ] {
         ended.failed_with(&["cannot write", "`chown`"]);
         assert_eq!(ended.stderr.matches("os error").count(), 1, "{ended:?}");

@@ -36,10 +36,10 @@ fn stop(node: Program) {
 }
 
 #[test]
-fn a_missing_node_a_waiting_founder_and_a_joining_node_are_not_ready() {
+fn a_missing_node_a_waiting_initial_member_and_a_joining_node_are_not_ready() {
     let cluster = Cluster::reserve(4);
     expect_not_ready(&cluster.addresses[0], 6, "check that the node runs");
-    let _founders = [1, 2].map(|id| cluster.node(id, 3, &[]));
+    let _initial_members = [1, 2].map(|id| cluster.node(id, 3, &[]));
     expect_not_ready(&cluster.addresses[0], 5, "needs all initial members");
     let _joining = cluster.node(4, 3, &["--join"]);
     expect_not_ready(&cluster.addresses[3], 1, "waits to be added");
@@ -99,10 +99,7 @@ fn a_node_with_lost_files_is_not_ready() {
 #[test]
 fn the_configuration_file_supplies_a_wildcard_address_the_keys_and_the_number() {
     let cluster = Cluster::reserve(1);
-    let (at, file) = (
-        &cluster.addresses[0],
-        cluster.folder.path().join("node.toml"),
-    );
+    let (at, file) = (&cluster.addresses[0], cluster.dir.path().join("node.toml"));
     let keys = cluster.key_file("keys", &"k".repeat(32));
     let (_, keys) = keys.split_once('=').unwrap();
     let text = format!(

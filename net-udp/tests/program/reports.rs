@@ -38,7 +38,7 @@ fn each_report_is_one_write() {
     for key in ["a", &key, &key[1..]] {
         cluster.expect(&["put", key, &value], "");
     }
-    let path = |name| cluster.folder.path().join(name).display().to_string();
+    let path = |name| cluster.dir.path().join(name).display().to_string();
     let [backup, other, restored, recovered, data] = ["b1", "b2", "n1", "n2", "1"].map(path);
     let (servers, timeout) = (
         format!("--servers={}", cluster.servers(2)),

@@ -108,13 +108,13 @@ fn a_signal_that_stops_a_node_is_logged_and_the_unit_restarts_the_node() {
 #[test]
 fn the_unit_gives_up_only_if_a_retry_cannot_help() {
     let cluster = Cluster::reserve(1);
-    let folder = cluster.folder.path();
+    let dir = cluster.dir.path();
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let in_use = format!("listen = '{}'", socket.local_addr().expect("an address"));
     cluster.key_file("short", "secret");
     cluster.key_file("empty", "");
     cluster.key_file("exposed", &"k".repeat(32));
-    fs::set_permissions(folder.join("exposed"), Permissions::from_mode(0o644)).expect("a file");
+    fs::set_permissions(dir.join("exposed"), Permissions::from_mode(0o644)).expect("a file");
     for (line, words, is_retried) in [
         ("id = 0", "node IDs start at 1", false),
         ("not TOML", "not valid TOML", false),
@@ -141,9 +141,9 @@ fn the_unit_gives_up_only_if_a_retry_cannot_help() {
             .replace("data", "memory");
         let mut lines = Vec::from_iter(usual.into_iter().filter(|it| !it.starts_with(&key)));
         lines.push(line);
-        fs::write(folder.join("node.toml"), lines.join("\n")).expect("a file");
+        fs::write(dir.join("node.toml"), lines.join("\n")).expect("a file");
         let mut command = biglock(&["node", "--config=node.toml"]);
-        let ended = Program::start(command.current_dir(folder)).ended();
+        let ended = Program::start(command.current_dir(dir)).ended();
         ended.exited_with(if is_retried { 1 } else { 78 }, &[words]);
         assert_eq!(is_restarted(&ended), is_retried, "{line}");
     }

@@ -10,13 +10,13 @@ use crate::process::{Program, biglock, run};
 const GOOD: &str = "id = 1\nlisten = \"127.0.0.1:0\"\nmemory = true\n";
 const PEERS: &str = "peers = [\"1=127.0.0.1:1\"]\n";
 
-/// Writes a settings file. It is deleted when the folder is dropped.
+/// Writes a settings file. It is deleted when the directory is dropped.
 fn file(text: impl AsRef<[u8]>) -> (TempDir, String) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("node.toml");
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("node.toml");
     fs::write(&path, text).expect("a file");
     let path = path.to_str().expect("a plain path").to_string();
-    (folder, path)
+    (dir, path)
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn an_error_in_the_file_names_the_file_the_key_and_a_remedy() {
     for (line, words) in cases {
         let has_peers = line.starts_with("peers") || line.starts_with("join");
         let peers = if has_peers { "" } else { PEERS };
-        let (_folder, path) = file(format!("{GOOD}{peers}{line}\n"));
+        let (_dir, path) = file(format!("{GOOD}{peers}{line}\n"));
         let ended = run(&["node", "--config", &path]);
         ended.gave_up(&[&path]);
         ended.gave_up(words);
@@ -129,7 +129,7 @@ fn a_file_is_read_in_each_encoding_of_unicode_and_refused_in_others() {
             .flat_map(u16::to_be_bytes))
         .collect(),
     ] {
-        let (_folder, path) = file(&bytes);
+        let (_dir, path) = file(&bytes);
         let node = Program::start(&mut biglock(&["node", "--events", "--config", &path]));
         node.line(&["started", "\"node\":1"]);
     }
@@ -137,11 +137,11 @@ fn a_file_is_read_in_each_encoding_of_unicode_and_refused_in_others() {
     let marked = format!("\u{feff}{GOOD}");
     let utf32 = marked.chars().flat_map(|c| u32::from(c).to_le_bytes());
     for bytes in [latin_1, utf16(GOOD), utf32.collect()] {
-        let (_folder, path) = file(&bytes);
+        let (_dir, path) = file(&bytes);
         run(&["node", "--config", &path]).gave_up(&[&path, "save it as UTF-8"]);
     }
-    let (folder, _) = file("");
-    let path = folder.path().to_str().expect("a plain path");
+    let (dir, _) = file("");
+    let path = dir.path().to_str().expect("a plain path");
     run(&["node", "--config", path]).gave_up(&[path, "check the path after --config"]);
 }
 
@@ -149,14 +149,14 @@ fn a_file_is_read_in_each_encoding_of_unicode_and_refused_in_others() {
 #[test]
 fn one_entry_of_the_file_may_list_several_nodes() {
     let others = Silent::nodes(&[2, 3]);
-    let (_folder, path) = file(format!("{GOOD}peers = [\"{}\"]\n", others.peers));
+    let (_dir, path) = file(format!("{GOOD}peers = [\"{}\"]\n", others.peers));
     let node = Program::start(&mut biglock(&["node", "--config", &path]));
     node.error_line(&["node 1 of 1, 2, 3"]);
 }
 
 #[test]
-fn a_data_folder_that_cannot_be_one_is_refused() {
-    let (_folder, path) = file("");
+fn a_data_directory_that_cannot_be_one_is_refused() {
+    let (_dir, path) = file("");
     let alone = [
         "init",
         "--single-node",
@@ -199,7 +199,7 @@ fn a_missing_setting_is_named_with_its_flag() {
 
 #[test]
 fn flags_override_the_file() {
-    let (_folder, path) = file(format!("{GOOD}heartbeat-ms = 1000\n"));
+    let (_dir, path) = file(format!("{GOOD}heartbeat-ms = 1000\n"));
     let flags = [
         "--id=7",
         "--heartbeat-ms=20",

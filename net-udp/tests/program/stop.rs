@@ -17,9 +17,9 @@ const NODE: [&str; 5] = [
 /// `timeout` sends two signals, and so does a program that forwards Ctrl-C.
 #[test]
 fn two_signals_within_a_moment_are_one_orderly_stop() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     for second in [Signal::TERM, Signal::INT, Signal::HUP, Signal::TERM] {
-        let node = Program::start_node(biglock(&NODE).arg("--data").arg(folder.path()));
+        let node = Program::start_node(biglock(&NODE).arg("--data").arg(dir.path()));
         node.line(&["leadership", "\"leader\":1"]);
         node.signal(Signal::TERM);
         node.signal(second);
@@ -31,8 +31,8 @@ fn two_signals_within_a_moment_are_one_orderly_stop() {
 
 #[test]
 fn a_later_signal_ends_a_node_that_cannot_stop() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (data, trace) = (folder.path().join("data"), folder.path().join("trace"));
+    let dir = tempfile::tempdir().expect("a directory");
+    let (data, trace) = (dir.path().join("data"), dir.path().join("trace"));
     let made = Command::new("mkfifo").arg(&trace).status();
     assert!(made.expect("the command exists").success());
     // The main thread waits for a reader of the trace.

@@ -30,7 +30,7 @@ impl Traced {
     }
 
     fn trace(&self, id: usize) -> PathBuf {
-        self.0.folder.path().join(format!("{id}.trace"))
+        self.0.dir.path().join(format!("{id}.trace"))
     }
 
     fn traces(&self) -> Vec<PathBuf> {

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-pub use biglock::disk_parts::{File, Folder};
+pub use biglock::disk_parts::{Directory, File};
 
 const SECTOR: usize = 512;
 
@@ -343,13 +343,13 @@ impl FakeDisk {
     }
 
     /// From now on the disk has this many free bytes. `None` removes the limit.
-    pub fn limit(&self, room: Option<usize>) {
+    pub fn limit(&self, space: Option<usize>) {
         let mut disk = self.disk();
-        disk.capacity = room.map(|room| disk.used() + room);
+        disk.capacity = space.map(|space| disk.used() + space);
     }
 
     /// The free bytes, if there is a limit.
-    pub fn room(&self) -> Option<usize> {
+    pub fn space(&self) -> Option<usize> {
         let disk = self.disk();
         disk.capacity.map(|capacity| capacity - disk.used())
     }
@@ -423,13 +423,13 @@ impl FakeDisk {
     }
 }
 
-impl Folder for FakeDisk {
+impl Directory for FakeDisk {
     fn free_space(&self) -> Option<u64> {
-        self.room().map(|room| room as u64)
+        self.space().map(|space| space as u64)
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        PathBuf::from("folder").join(name)
+        PathBuf::from("directory").join(name)
     }
 
     fn names(&self) -> io::Result<Vec<String>> {

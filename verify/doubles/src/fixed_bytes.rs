@@ -99,9 +99,9 @@ impl Checks {
     }
 
     /// Asserts that every type with a sample was checked, and so was every public serialisable type
-    /// in the packages under `folder`.
-    pub fn assert_complete(self, folder: &str) {
-        let source = source_of(Path::new(folder));
+    /// in the packages under `dir`.
+    pub fn assert_complete(self, dir: &str) {
+        let source = source_of(Path::new(dir));
         assert_eq!(
             serialisable_types(&source),
             self.checked,

@@ -3,16 +3,16 @@
 mod altered;
 pub mod disk;
 mod first_start;
+pub mod iterations;
 pub mod network;
 mod storage;
 pub mod sweep;
 mod transport;
-pub mod turns;
 
 #[cfg(feature = "harnesses")]
 pub mod cluster;
 #[cfg(feature = "harnesses")]
-pub mod data_folder;
+pub mod data_dir;
 #[cfg(feature = "harnesses")]
 pub mod fixed_bytes;
 #[cfg(feature = "harnesses")]

@@ -171,8 +171,8 @@ pub struct EagerStorage(pub DiskStorage);
 impl EagerStorage {
     /// Opens or creates the storage of node `id`.
     pub fn open(disk: &FakeDisk, id: u64, clock: Clock) -> Result<EagerStorage, StorageError> {
-        let folder = Arc::new(disk.clone());
-        DiskStorage::open_in(folder, NodeId(id), Sizes::default(), clock).map(EagerStorage)
+        let dir = Arc::new(disk.clone());
+        DiskStorage::open_in(dir, NodeId(id), Sizes::default(), clock).map(EagerStorage)
     }
 }
 

@@ -17,7 +17,7 @@ use biglock::{Message, Stored, Time};
 use biglock_spec::{is_on_disk, uses_latest_members};
 use bytes::Bytes;
 
-pub use self::start::{first_disk, founders};
+pub use self::start::{first_disk, initial_members};
 pub(super) use self::work::Host;
 use super::canonical_name::{FIRST_NODE, LATE, NOW};
 use super::event::Background;

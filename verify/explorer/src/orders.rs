@@ -98,7 +98,7 @@ static SMALL: LazyLock<Vec<Order>> = LazyLock::new(|| {
         smaller("orders-snapshots-small", |order| {
             order.small_messages = true;
             order.property = "a snapshot in several messages replaces any log";
-            order.goals = &[CONFLICT, "a snapshot arrives in pieces"];
+            order.goals = &[CONFLICT, "a snapshot arrives in chunks"];
             order.bounds.campaigns = 1;
             order.bounds.terms = 5;
             order.bounds.beats = 0;
@@ -109,7 +109,7 @@ static SMALL: LazyLock<Vec<Order>> = LazyLock::new(|| {
         // This variant allows a crash, which can leave a partly received snapshot on disk.
         smaller("orders-snapshots-files-small", |order| {
             order.small_messages = true;
-            order.property = "a snapshot in a file, which arrives in pieces, replaces any log, and a crash loses nothing";
+            order.property = "a snapshot in a file, which arrives in chunks, replaces any log, and a crash loses nothing";
             order.goals = &[CONFLICT, "a node restarts with a part of a snapshot"];
             order.bounds.campaigns = 1;
             order.bounds.terms = 5;
@@ -406,21 +406,21 @@ static ORDERS: &[Order] = &[
         ..Order::of(3)
     },
     Order {
-        name: "orders-lost-folder",
-        property: "a voter that returns without its data folder elects no leader that lacks a committed entry",
+        name: "orders-lost-directory",
+        property: "a voter that returns without its data directory elects no leader that lacks a committed entry",
         rules: &["figure-3-completeness"],
         bounds: terms(3).campaigns(3).proposals(1).beats(1),
         // Entry 2 was committed by being stored on the first and third nodes. The third node has
         // since lost its data directory, so it starts with an empty log.
         start: &[&[Noop(1), Noop(1)], ONE, &[]],
         committed: 2,
-        lost_folder: Some(2),
+        lost_dir: Some(2),
         goals: &[
             "a leader of a later term",
             "a command is proposed",
             "an entry is committed",
             "a vote is refused",
-            "a node without its data folder is asked for its vote",
+            "a node without its data directory is asked for its vote",
         ],
         ..Order::of(3)
     },

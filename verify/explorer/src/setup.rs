@@ -36,7 +36,7 @@ pub(super) struct Setup {
     /// list is empty, the clock does not advance.
     pub moments: &'static [u64],
     /// The ID of node 0's data directory. The directory of node `n` gets this ID plus `n`.
-    pub first_folder: u64,
+    pub first_dir: u64,
     /// A second cluster, whose messages are misdelivered to the cluster under test. Only the
     /// messages from the last part of the second cluster's `opening` script are used.
     pub neighbour: Option<&'static Order>,
@@ -70,7 +70,7 @@ impl Setup {
     }
 
     pub fn folder(&self, nth: usize) -> StorageId {
-        StorageId(self.first_folder + nth as u64)
+        StorageId(self.first_dir + nth as u64)
     }
 
     /// Applies the `nth` node's own election timeouts and lease to `settings`.

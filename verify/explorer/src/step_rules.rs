@@ -215,7 +215,7 @@ pub(super) fn uses_latest_registry(machine: &Machine, setup: &Setup) -> Result<(
     require(
         !raft.is_durable()
             || stored.map(|copy| copy.0) >= state.registry().map(|applied| applied.0),
-        "the data folder has a copy of the applied registry",
+        "the data directory has a copy of the applied registry",
     )?;
     let Some(registry) = raft.registry() else {
         return Ok(());
@@ -227,6 +227,6 @@ pub(super) fn uses_latest_registry(machine: &Machine, setup: &Setup) -> Result<(
     };
     require(
         registry.folders.iter().all(is_right),
-        "a member that has lost nothing is registered with its own data folder",
+        "a member that has lost nothing is registered with its own data directory",
     )
 }

@@ -24,8 +24,8 @@ pub fn init_new_directory(node: &Command) -> io::Result<()> {
     let init = |more: &[&str]| {
         let mut init = Command::new(words[flags - 2]);
         init.arg("init").args(&words[flags..]).args(more);
-        if let Some(folder) = node.get_current_dir() {
-            init.current_dir(folder);
+        if let Some(dir) = node.get_current_dir() {
+            init.current_dir(dir);
         }
         let done = output(&mut init)?;
         let why = String::from_utf8_lossy(&done.stderr).into_owned();

@@ -136,10 +136,10 @@ const HANGS: &str = "a call ends although the disk hangs";
 #[rustfmt::skip]
 const STATES: &[[Model; 3]] = &[
     state!("leader", LEADER, [Default, Larger, Default], "a leader with a learner",
-        ["AppendReply", "ReadIndex", "PreVote", "RequestVote", "Introduction", "leader turn"]
+        ["AppendReply", "ReadIndex", "PreVote", "RequestVote", "Introduction", "leader iteration"]
         + ["a failed command keeps the term", "a node stops for a fault"]),
     state!("sole-voter", SOLE_VOTER, [Default, Larger, Larger], "the only voter",
-        ["disk turn", "apply turn"]),
+        ["disk iteration", "apply iteration"]),
     state!("new-leader", NEW_LEADER, [Default, Larger, Larger], "a leader before its first commit",
         ["AppendReply"]),
     state!("new-learner", NEW_LEARNER, [Default, Larger, Larger], "a leader with an empty learner",
@@ -150,15 +150,16 @@ const STATES: &[[Model; 3]] = &[
         "a leader with a silent follower", ["AppendReply"]),
     state!("deposed", DEPOSED, [Default, Larger, Larger], "a deposed leader", ["AppendEntries"]),
     state!("sending", SENDING, [Default, Larger, Default], "a leader that sends a snapshot",
-        ["SnapshotReply", "transfer turn"]),
+        ["SnapshotReply", "transfer iteration"]),
     state!("reading-log", READING_LOG, [Larger, Larger, Larger],
-        "a leader that sends from its disk", ["transfer turn"]),
+        "a leader that sends from its disk", ["transfer iteration"]),
     state!("lagging", LAGGING, [Default, Larger, Default], "a lagging follower",
-        ["AppendEntries", "ReadIndexReply", "TimeoutNow", "election turn", "snapshot turn"]),
+        ["AppendEntries", "ReadIndexReply", "TimeoutNow", "election iteration",
+            "snapshot iteration"]),
     state!("installing", INSTALLING, [Default, Larger, Default], "a follower that needs a snapshot",
-        ["InstallSnapshot", "transfer turn"]),
+        ["InstallSnapshot", "transfer iteration"]),
     state!("restoring", RESTORING, [Default, Larger, Larger],
-        "a state on disk that gets a snapshot", ["apply turn"]),
+        "a state on disk that gets a snapshot", ["apply iteration"]),
     state!("learner", LEARNER, [Default, Larger, Larger], "a learner",
         ["AppendEntries", "ReadIndexReply"]),
     state!("candidate", CANDIDATE, [Default, Larger, Default], "a candidate",
@@ -168,7 +169,7 @@ const STATES: &[[Model; 3]] = &[
     state!("hung-write", HUNG_WRITE, [Larger, Larger, Larger], "a leader whose write hangs",
         ["AppendReply"] + [HANGS]),
     state!("on-disk", STATE_ON_DISK, [Default, Larger, Larger], "a leader with a state on disk",
-        ["apply turn", "a node resumes on its bookmarks"]),
+        ["apply iteration", "a node resumes on its bookmarks"]),
     state!("hung-on-disk", HUNG_STATE_ON_DISK, [Default, Larger, Larger],
         "a leader with a state on disk whose log hangs", ["AppendReply"] + [HANGS]),
     state!("hung-follower", HUNG_FOLLOWER, [Default, Larger, Larger],
@@ -221,7 +222,7 @@ static WAKE_UPS: LazyLock<Model> = LazyLock::new(|| {
 const STALLED_READS: Model = Model {
     name: "pairs-stalled-reads",
     property: "later snapshots may replace the snapshot or the log that a thread is about to read",
-    goals: &["backup", "transfer turn", "a snapshot is gone"],
+    goals: &["backup", "transfer iteration", "a snapshot is gone"],
     body: |world| {
         let state = world.choose([
             &states::SOLE_VOTER,

@@ -51,7 +51,7 @@ use self::user_code::JudgedMachine;
 use crate::checker;
 use crate::harness::Run;
 use crate::history::Event;
-pub(crate) use biglock_doubles::turns::{Due, Loops, THREADS};
+pub(crate) use biglock_doubles::iterations::{Due, Loops, THREADS};
 
 /// The election timeout in the models. It need not be randomised, because time passes only when a
 /// model's thread advances the clock.

@@ -31,9 +31,9 @@ pub use stored_diagram::StoredDiagram as Picture;
 /// # Errors
 /// If a bug's page is unreadable or invalid. The message names the page and the problem.
 pub fn read(root: &Path) -> Result<Vec<Bug>, String> {
-    let folder = root.join("verify/bugs");
-    let pages = crate::folder::list(&folder, &["md"]);
-    let mut pages: Vec<PathBuf> = pages.map_err(|e| format!("{}: {e}", folder.display()))?;
+    let dir = root.join("verify/bugs");
+    let pages = crate::dir::list(&dir, &["md"]);
+    let mut pages: Vec<PathBuf> = pages.map_err(|e| format!("{}: {e}", dir.display()))?;
     pages.retain(|path| path.is_file() && !path.ends_with("README.md"));
     pages.sort_by_key(|page| {
         let name = page

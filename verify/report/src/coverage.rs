@@ -69,15 +69,12 @@ fn is_shipped(file: &str) -> bool {
     file.ends_with(".rs") && SHIPPED.iter().any(has) && !EXCLUDED.iter().any(has)
 }
 
-/// Appends the path and contents of each library source file under `folder` to `files`.
-fn read_folder(root: &Path, folder: &str, files: &mut Vec<(String, String)>) -> io::Result<()> {
-    for path in crate::folder::list(&root.join(folder), &["rs"])? {
-        let name = format!(
-            "{folder}/{}",
-            path.file_name().unwrap_or_default().display()
-        );
+/// Appends the path and contents of each library source file under `dir` to `files`.
+fn read_dir(root: &Path, dir: &str, files: &mut Vec<(String, String)>) -> io::Result<()> {
+    for path in crate::dir::list(&root.join(dir), &["rs"])? {
+        let name = format!("{dir}/{}", path.file_name().unwrap_or_default().display());
         if path.is_dir() {
-            read_folder(root, &name, files)?;
+            read_dir(root, &name, files)?;
         } else if path.is_file() && is_shipped(&name) {
             files.push((name, fs::read_to_string(path)?));
         }
@@ -92,7 +89,7 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(String, String)>) -> 
 #[doc(hidden)]
 pub fn public_methods(root: &Path, name: &str) -> Result<BTreeSet<String>, String> {
     let (mut files, mut found) = (Vec::new(), BTreeSet::new());
-    read_folder(root, SHIPPED[0], &mut files)
+    read_dir(root, SHIPPED[0], &mut files)
         .map_err(|e| format!("cannot read {}: {e}", root.join(SHIPPED[0]).display()))?;
     for (path, text) in files.iter().filter(|(_, text)| text.contains(name)) {
         let tokens = text.parse().map_err(|e| format!("{path}: {e}"))?;
@@ -117,9 +114,9 @@ impl Coverage {
     /// If a file cannot be read, or is not Rust.
     pub fn scan(root: &Path) -> Result<Coverage, String> {
         let mut files = Vec::new();
-        for folder in SHIPPED {
-            read_folder(root, folder, &mut files)
-                .map_err(|e| format!("cannot read {}: {e}", root.join(folder).display()))?;
+        for dir in SHIPPED {
+            read_dir(root, dir, &mut files)
+                .map_err(|e| format!("cannot read {}: {e}", root.join(dir).display()))?;
         }
         Coverage::of(&files)
     }

@@ -12,9 +12,9 @@ use crate::catalogue::Bug;
 use crate::diagram::{self, Diagram};
 use crate::table::{BugRow, ModelRow};
 
+mod bug_list;
 mod coverage;
 mod elements;
-mod known_bugs;
 mod models;
 mod planted_bugs;
 mod scope;
@@ -28,7 +28,7 @@ pub use scope::Scope;
 /// The directory of a report.
 #[derive(Debug)]
 pub struct Report {
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Report {
@@ -37,15 +37,13 @@ impl Report {
     ///
     /// # Errors
     /// If the directory cannot be written to, or has an `index.html` that is not a report.
-    pub fn begin(folder: &Path, command: &str) -> Result<Report, String> {
+    pub fn begin(dir: &Path, command: &str) -> Result<Report, String> {
         let wrong = |e| {
-            let folder = folder.display();
-            format!("cannot create {folder}: {e}; choose a directory that exists or can be created")
+            let dir = dir.display();
+            format!("cannot create {dir}: {e}; choose a directory that exists or can be created")
         };
-        fs::create_dir_all(folder).map_err(wrong)?;
-        let report = Report {
-            folder: folder.into(),
-        };
+        fs::create_dir_all(dir).map_err(wrong)?;
+        let report = Report { dir: dir.into() };
         let page = report.page();
         if page.exists() && !read(&page).is_some_and(|text| text.contains(OURS)) {
             let page = page.display();
@@ -54,7 +52,7 @@ impl Report {
             ));
         }
         // Delete old diagrams, which could be mistaken for this run's. Keep the user's own files.
-        for file in fs::read_dir(folder).map_err(wrong)?.flatten() {
+        for file in fs::read_dir(dir).map_err(wrong)?.flatten() {
             let path = file.path();
             if path.extension().is_some_and(|kind| kind == "svg")
                 && read(&path).is_some_and(|text| text.starts_with(diagram::MARK))
@@ -77,7 +75,7 @@ impl Report {
             self.write_svg(&row.name, drawing)?;
         }
         for bug in &scope.bugs {
-            self.write_svg(&bug.id, known_bugs::drawing(bug))?;
+            self.write_svg(&bug.id, bug_list::drawing(bug))?;
         }
         self.write("index.html", &of_models(rows, scope))
     }
@@ -88,7 +86,7 @@ impl Report {
     /// If a file cannot be written.
     pub fn bugs(&self, bugs: &[Bug], rows: &[BugRow], scope: &Scope) -> Result<(), String> {
         for ((id, row), bug) in planted_bugs::ids(rows).iter().zip(rows).zip(bugs) {
-            self.write_svg(id, row.drawing.as_ref().or(known_bugs::drawing(bug)))?;
+            self.write_svg(id, row.drawing.as_ref().or(bug_list::drawing(bug)))?;
         }
         self.write("index.html", &planted_bugs::page(bugs, rows, scope))
     }
@@ -108,12 +106,12 @@ impl Report {
 
     /// The path of the page.
     pub fn page(&self) -> PathBuf {
-        self.folder.join("index.html")
+        self.dir.join("index.html")
     }
 
     /// The path of the SVG file for the named check or bug.
     pub fn file(&self, name: &str) -> PathBuf {
-        self.folder.join(format!("{name}.svg"))
+        self.dir.join(format!("{name}.svg"))
     }
 
     fn write_svg(&self, name: &str, drawing: Option<&Diagram>) -> Result<(), String> {
@@ -124,7 +122,7 @@ impl Report {
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), String> {
-        let path = self.folder.join(name);
+        let path = self.dir.join(name);
         fs::write(&path, text).map_err(|e| format!("cannot write {}: {e}", path.display()))
     }
 }

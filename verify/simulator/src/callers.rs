@@ -404,7 +404,7 @@ impl Callers {
                     )
                 }
                 (_, Returned::Snapshot(Err(Stopped::SnapshotAbandoned(_)))) => {
-                    (may_fail && disk.was_full(), Some(Reached::NoRoomForCaller))
+                    (may_fail && disk.was_full(), Some(Reached::NoSpaceForCaller))
                 }
                 (Awaits::Goal(goal), Returned::Seen(Ok(seen))) => {
                     let is_reached = match goal {

@@ -112,7 +112,7 @@ struct Client {
     doing: Option<Doing>,
     question: u64,
     /// The number of the current timer. Timer events with an earlier number are ignored.
-    alarm: u64,
+    timer: u64,
     /// If true, the client starts no new operations.
     stopped: bool,
 }
@@ -177,7 +177,7 @@ impl Clients {
             ended: 0,
             doing: None,
             question: 0,
-            alarm: 0,
+            timer: 0,
             stopped: false,
         });
         self.think(context, id);
@@ -248,28 +248,28 @@ impl Clients {
                 &mut context.random,
                 &(Duration::ZERO..Duration::from_secs(1)),
             );
-            self.set_alarm(context, ClientId(id), pause);
+            self.set_timer(context, ClientId(id), pause);
         }
     }
 
     /// Schedules the client's next operation after a random think time.
     fn think(&mut self, context: &mut Context, id: ClientId) {
         let pause = between(&mut context.random, &self.all[id.0].plan.think);
-        self.set_alarm(context, id, pause);
+        self.set_timer(context, id, pause);
     }
 
-    fn set_alarm(&mut self, context: &mut Context, id: ClientId, after: Duration) {
+    fn set_timer(&mut self, context: &mut Context, id: ClientId, after: Duration) {
         let client = &mut self.all[id.0];
-        client.alarm += 1;
-        let alarm = client.alarm;
-        context.at(context.now + after, Event::Client(id, alarm));
+        client.timer += 1;
+        let timer = client.timer;
+        context.at(context.now + after, Event::Client(id, timer));
     }
 
     /// Handles a client's timer. If a request has timed out, retries it at the next node. Otherwise
     /// the think time is over, and the client starts its next operation.
-    pub(super) fn wake(&mut self, context: &mut Context, id: ClientId, alarm: u64) {
+    pub(super) fn wake(&mut self, context: &mut Context, id: ClientId, timer: u64) {
         let client = &mut self.all[id.0];
-        if client.alarm != alarm {
+        if client.timer != timer {
             return;
         }
         if client.doing.is_some() {
@@ -350,7 +350,7 @@ impl Clients {
         for at in arrivals {
             context.at(at, Event::Request(server, request.clone()));
         }
-        self.set_alarm(context, id, timeout);
+        self.set_timer(context, id, timeout);
     }
 
     /// Handles a client's request at a node. If the node refuses it, redirects the client.
@@ -474,12 +474,12 @@ impl Clients {
                 let pause = match known {
                     Some(leader) => {
                         client.server = leader;
-                        client.alarm += 1;
+                        client.timer += 1;
                         return self.ask(context, id);
                     }
                     None => Duration::from_millis(20),
                 };
-                return self.set_alarm(context, id, pause);
+                return self.set_timer(context, id, pause);
             }
             (Doing::Open(command), Answer::Session(SessionReply::Opened { session })) => {
                 client.session = Some(session);

@@ -18,7 +18,7 @@ use biglock::{
 use bytes::Bytes;
 use fastrand::Rng;
 
-use biglock_spec::snapshot_files::{SnapshotFiles, check_room};
+use biglock_spec::snapshot_files::{SnapshotFiles, check_space};
 use biglock_spec::state_disk::StateDisk;
 
 use super::real_disk::RealDisk;
@@ -77,8 +77,8 @@ struct Contents {
     /// The size of the largest snapshot that fits, in bytes, or `None` for no limit. Log writes are
     /// exempt, because a storage frees space for the log by deleting unfinished snapshots. To
     /// simulate a disk that is too full even for the log, use `DiskFaults::fails`.
-    room: Option<usize>,
-    /// Whether `room` has been limited at any time since the node last started.
+    space: Option<usize>,
+    /// Whether `space` has been limited at any time since the node last started.
     was_full: bool,
     /// Whether the I/O of the snapshot and transfer threads hangs. Log writes are not affected.
     files_hang: bool,
@@ -191,15 +191,15 @@ impl Disk {
             .for_each(|files| files.damage_up_to(snapshots));
     }
 
-    /// Simulates a nearly full disk: snapshots larger than `room` bytes no longer fit, even after a
-    /// restart. `None` removes the limit. For the real storage, `room` is the free space for all
+    /// Simulates a nearly full disk: snapshots larger than `space` bytes no longer fit, even after
+    /// a restart. `None` removes the limit. For the real storage, `space` is the free space for all
     /// files, including the log.
-    pub(super) fn limit(&self, room: Option<usize>) {
-        self.real().iter().for_each(|real| real.folder.limit(room));
-        self.files.iter().for_each(|files| files.limit(room));
+    pub(super) fn limit(&self, space: Option<usize>) {
+        self.real().iter().for_each(|real| real.dir.limit(space));
+        self.files.iter().for_each(|files| files.limit(space));
         let mut contents = self.contents();
-        contents.room = room;
-        contents.was_full |= room.is_some();
+        contents.space = space;
+        contents.was_full |= space.is_some();
     }
 
     /// Limits the throughput of log writes that begin from now on.
@@ -229,7 +229,7 @@ impl Disk {
 
     /// Whether the disk space for snapshots is currently limited.
     pub(super) fn is_full(&self) -> bool {
-        self.contents().room.is_some()
+        self.contents().space.is_some()
     }
 
     /// Whether the disk space has been limited at any time since the node last started.
@@ -238,12 +238,12 @@ impl Disk {
     }
 
     /// Fails if the batch contains snapshot data that does not fit on the disk.
-    pub(super) fn check_room(&self, batch: &Batch) -> Result<(), StorageError> {
+    pub(super) fn check_space(&self, batch: &Batch) -> Result<(), StorageError> {
         let length = batch
             .snapshot
             .as_ref()
             .map_or(0, |snapshot| snapshot.data.len());
-        check_room(self.contents().room, length)
+        check_space(self.contents().space, length)
     }
 
     /// Clears the simulated write failures and corruption. Call this while the node is down.
@@ -458,7 +458,7 @@ impl Storage for Disk {
         }
         self.works()
             .inspect_err(|_| self.contents().is_closed = true)?;
-        self.check_room(&batch)?;
+        self.check_space(&batch)?;
         let written = self.real().map(|mut real| real.write(&batch));
         if let Some(Err(error)) = written {
             self.contents().has_failed |= self.is_full();

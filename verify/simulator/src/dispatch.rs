@@ -104,7 +104,7 @@ impl Sim {
                 self.clients
                     .receive(context, client, question, from, answer);
             }
-            Event::Client(client, alarm) => self.clients.wake(context, client, alarm),
+            Event::Client(client, timer) => self.clients.wake(context, client, timer),
         }
     }
 

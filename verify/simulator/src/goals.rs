@@ -44,10 +44,10 @@ goals! {
         Lease,
         LongCommand,
         MembersChangeDuringRestore,
-        NoRoomForCaller,
-        NoRoomInWrite,
-        NoRoomToReceive,
-        NoRoomToSave,
+        NoSpaceForCaller,
+        NoSpaceInWrite,
+        NoSpaceToReceive,
+        NoSpaceToSave,
         PartialSnapshotAfterRestart,
         Preemption,
         Promotion,
@@ -59,7 +59,7 @@ goals! {
         Replacement,
         SecondProgressCheck,
         SessionExpired,
-        SnapshotInPieces,
+        SnapshotInChunks,
         SnapshotInstalled,
         SnapshotOnRequest,
         StopWithCallers,
@@ -67,7 +67,7 @@ goals! {
         Truncation,
         UnreportedWrite,
         WatchEnds,
-        WrongFolder,
+        WrongDirectory,
     }
     PAUSES {
         PauseOutlastsLease,
@@ -76,7 +76,7 @@ goals! {
     GROWTH {
         ChangeBeforeRegistration,
         ForcedPromotion,
-        FoundersReplaced,
+        InitialMembersReplaced,
         GrowthFromOne,
         JoinerCutOff,
         JoinerRestarted,
@@ -109,7 +109,7 @@ goals! {
         DifferingLists,
         EmptyJoinerWithUsedId,
         OldCopy,
-        WipedFounder,
+        WipedInitialMember,
     }
     OLD_IMAGES {
         ImageBelowCommonIndex,
@@ -178,7 +178,7 @@ impl Context {
             .is_some_and(|snapshot| snapshot.last.index > commit);
         self.reaches(Reached::SnapshotInstalled, installs);
         self.reaches(Reached::ApplyPause, node.apply_pause_end().is_some());
-        self.reaches(Reached::NoRoomInWrite, raft.has_unstored_snapshot());
+        self.reaches(Reached::NoSpaceInWrite, raft.has_unstored_snapshot());
         let before = raft.log().before().index;
         let changes = raft.applied() < before && before < raft.members_since();
         self.reaches(Reached::MembersChangeDuringRestore, changes);

@@ -50,7 +50,7 @@ impl Sim {
         if is_reply(message.body.inner()) {
             self.check_lease(message.to)
         } else {
-            self.check_wrong_folder(message)
+            self.check_wrong_dir(message)
         }
     }
 
@@ -108,15 +108,14 @@ impl Sim {
     /// Checks that the receiver would reject this request if it had lost its data directory and
     /// restarted with an empty one. Applies only once the sender should know the original
     /// directory's ID.
-    fn check_wrong_folder(&mut self, message: Message) {
-        let names_folder =
-            matches!(&message.body, Body::Addressed { to, .. } if to.folder.is_some());
+    fn check_wrong_dir(&mut self, message: Message) {
+        let names_dir = matches!(&message.body, Body::Addressed { to, .. } if to.folder.is_some());
         let Some(machine) = self.machines.get(&message.to) else {
             return;
         };
         let registered = self.raft(message.from).and_then(Raft::registry).is_some()
             && machine.disk.inspect(|stored| stored.identity.is_some());
-        if !(names_folder || (self.context.checks.is_calm && registered)) {
+        if !(names_dir || (self.context.checks.is_calm && registered)) {
             return;
         }
         let identity = Identity {
@@ -129,10 +128,10 @@ impl Sim {
         other.receive(at, message);
         assert!(
             other.term() == Term(0),
-            "{} would accept {name} after the loss of its folder",
+            "{} would accept {name} after the loss of its directory",
             machine.id
         );
-        self.context.reaches(Reached::WrongFolder, true);
+        self.context.reaches(Reached::WrongDirectory, true);
     }
 
     /// Delivers a message from another cluster, and checks that it does not affect the receiver.

@@ -6,11 +6,11 @@
 //! threads wake up when the real monitor would wake them.
 
 mod bookmarks;
+mod iterations;
 mod job_loop;
 mod pauses;
 mod preemption;
 mod real_storage;
-mod turns;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -268,7 +268,7 @@ impl Machine {
         if let Some(node) = self.node.take()
             && let Some(writing) = node.writing
             && context.random.bool()
-            && self.disk.check_room(&writing.write.batch).is_ok()
+            && self.disk.check_space(&writing.write.batch).is_ok()
         {
             self.disk.land(writing.write.batch);
             context.reaches(Reached::UnreportedWrite, true);
@@ -612,8 +612,8 @@ impl RunningNode {
     }
 
     /// Whether the election thread has work to do: its election timeout has expired, or its
-    /// campaign is decided. Mirrors the conditions in `NodeThreads::election_turn`.
-    fn has_an_election_turn(&self, now: Time) -> bool {
+    /// campaign is decided. Mirrors the conditions in `NodeThreads::election_iteration`.
+    fn has_election_work(&self, now: Time) -> bool {
         let raft = &self.shared.raft;
         self.shared.stopped().is_none()
             && match &self.ballot {

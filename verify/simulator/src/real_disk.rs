@@ -42,7 +42,7 @@ pub(super) enum CrashPoint {
 /// A data directory, and its storage while a node runs.
 #[derive(Debug)]
 pub(super) struct RealDisk {
-    pub(super) folder: FakeDisk,
+    pub(super) dir: FakeDisk,
     sizes: Sizes,
     random: Rng,
     storage: Option<DiskStorage>,
@@ -73,10 +73,10 @@ impl RealDisk {
         (sizes.shortest_spare, sizes.longest_spare) = (choose([0, 0, u64::MAX]), sizes.long);
         (sizes.freed, sizes.headroom) = (choose([600, 2000, 8000]), choose([0, 200, 1000]));
         sizes.stride = choose([1, 300, 2000]);
-        sizes.piece = choose([64, 200, 1000]) as usize;
+        sizes.chunk = choose([64, 200, 1000]) as usize;
         let job_delay = Duration::ZERO..Duration::from_millis(choose([2, 100, 3000]));
         RealDisk {
-            folder: FakeDisk::with_seed(random.u64(..)),
+            dir: FakeDisk::with_seed(random.u64(..)),
             sizes,
             random,
             storage: None,
@@ -96,8 +96,8 @@ impl RealDisk {
     /// Opens the directory. The storage's clock stands still, which disables its throttling.
     pub(super) fn open(&mut self, id: NodeId) -> Result<&mut DiskStorage, StorageError> {
         self.close();
-        let folder = Arc::new(self.folder.clone());
-        let storage = DiskStorage::open_in(folder, id, self.sizes, Clock::manual())?;
+        let dir = Arc::new(self.dir.clone());
+        let storage = DiskStorage::open_in(dir, id, self.sizes, Clock::manual())?;
         Ok(self.storage.insert(storage))
     }
 
@@ -173,7 +173,7 @@ impl RealDisk {
     /// If `fail` is true, up to five more fsyncs succeed and all later ones fail. If it is false,
     /// fsyncs work again.
     pub(super) fn let_fsyncs_fail(&mut self, fail: bool) {
-        self.folder
+        self.dir
             .fail_after(fail.then(|| self.random.usize(..8).saturating_sub(2)));
     }
 
@@ -189,7 +189,7 @@ impl RealDisk {
             });
             self.has_lost_power = true;
         }
-        self.folder = self.folder.after_exit(state);
+        self.dir = self.dir.after_exit(state);
         self.close();
     }
 }

@@ -156,7 +156,7 @@ impl Configurations {
                 let is_unbound = copy.is_none() && !right.is_some_and(is_own);
                 assert!(
                     copy == self.as_stored(right).as_ref() || is_unbound,
-                    "the folder of {id} lacks the committed registry"
+                    "the directory of {id} lacks the committed registry"
                 );
             }
         });

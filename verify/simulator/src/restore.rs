@@ -36,7 +36,7 @@ impl Sim {
             let identity = identity.expect("without faults, an empty directory opens");
             disk.set_stored(Stored::default().with_identity(identity));
         }
-        let restored = backup::restore_with(bytes, &mut Folder(disk.clone()), first, &options);
+        let restored = backup::restore_with(bytes, &mut Directory(disk.clone()), first, &options);
         restored.expect("without faults, a backup is restored");
 
         let stored = disk.inspect(Stored::clone);
@@ -81,9 +81,9 @@ impl Sim {
 /// Wraps a `Disk` for a restore, which needs the `Storage` methods for the identity and the
 /// snapshot store. `Disk` does not implement those methods, because simulated nodes do not use
 /// them.
-struct Folder(Disk);
+struct Directory(Disk);
 
-impl Storage for Folder {
+impl Storage for Directory {
     fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
         self.0.load(outside)
     }

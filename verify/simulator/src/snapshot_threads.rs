@@ -154,8 +154,8 @@ impl Machine {
         applier.run(&context.outside, job)
     }
 
-    /// A turn of the snapshot thread: see `NodeThreads::snapshot_turn`.
-    pub(super) fn snapshot_turn(&mut self, context: &mut Context) -> bool {
+    /// An iteration of the snapshot thread: see `NodeThreads::snapshot_iteration`.
+    pub(super) fn snapshot_iteration(&mut self, context: &mut Context) -> bool {
         let busy = self.is_blocked(Thread::Snapshot);
         let node = self.node.as_mut().expect("a node that runs");
         if busy || node.files.saving.is_some() {
@@ -189,7 +189,7 @@ impl Machine {
         let written = self.disk.works().and_then(|()| save(&*store, &mut frozen));
         self.check_snapshot_length(head.last);
         context.reaches(
-            Reached::NoRoomToSave,
+            Reached::NoSpaceToSave,
             written.is_err() && !self.disk.has_failed(),
         );
         let (written, failure) = (written.map_err(|why| frozen.explain(why)), frozen.failure());
@@ -216,8 +216,8 @@ impl Machine {
             .then(|| node.files.checked + CHECK_INTERVAL)
     }
 
-    /// A turn of the transfer thread: see `NodeThreads::transfer_turn`.
-    pub(super) fn transfer_turn(&mut self, context: &mut Context) -> bool {
+    /// An iteration of the transfer thread: see `NodeThreads::transfer_iteration`.
+    pub(super) fn transfer_iteration(&mut self, context: &mut Context) -> bool {
         let now = self.clock(context.now);
         let checks = self.file_check_due().is_some_and(|due| due <= now);
         let busy = self.is_blocked(Thread::Transfer);
@@ -298,9 +298,9 @@ impl Machine {
                 let IncomingChunk { so_far, bytes } = chunk;
                 let length = written.as_ref().ok().copied().flatten();
                 self.check_snapshot_length(so_far.head.last);
-                context.reaches(Reached::SnapshotInPieces, so_far.received > 0);
+                context.reaches(Reached::SnapshotInChunks, so_far.received > 0);
                 if written.is_err() {
-                    context.reaches(Reached::NoRoomToReceive, !self.disk.has_failed());
+                    context.reaches(Reached::NoSpaceToReceive, !self.disk.has_failed());
                     // Drop the queued chunks, because writing them would leave a gap in the file.
                     let node = self.node.as_mut().expect("a node that runs");
                     node.files

@@ -1,4 +1,4 @@
-//! A transport whose socket is in memory, and the turns of its threads.
+//! A transport whose socket is in memory, and the iterations of its threads.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
@@ -144,9 +144,9 @@ impl Host {
         }
     }
 
-    /// Takes a turn of the receiver, and returns whether it has more work.
+    /// Runs an iteration of the receiver, and returns whether it has more work.
     pub(crate) fn run_receiver(&mut self) -> bool {
-        assert!(self.receiver.turn(&mut Outside::caller()));
+        assert!(self.receiver.run_once(&mut Outside::caller()));
         !self.socket.arrived.lock().unwrap().is_empty() || self.receiver.has_backlog()
     }
 
@@ -156,8 +156,8 @@ impl Host {
         monitor.enter(outside, "read the state", |state| state.is_idle())
     }
 
-    /// Takes the turns of the sender and the failure detector that are due, and returns the time of
-    /// the next one.
+    /// Runs the iterations of the sender and the failure detector that are due, and returns the
+    /// time of the next one.
     pub(crate) fn run_sender(&self, now: Time) -> Time {
         let (monitor, outside) = (self.udp.monitor(), &mut Outside::caller());
         for _ in 0..10_000 {
@@ -170,9 +170,9 @@ impl Host {
                 (sender, self.checks.due(state))
             });
             if sender <= now {
-                assert!(self.sender.turn(outside, |_, _| ()));
+                assert!(self.sender.run_once(outside, |_, _| ()));
             } else if checks <= now {
-                assert!(self.checks.turn(outside));
+                assert!(self.checks.run_once(outside));
             } else {
                 return sender.min(checks);
             }

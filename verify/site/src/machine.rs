@@ -12,7 +12,7 @@ use biglock::{
     Bytes, Config, Inbox, Node, Outside, StartError, StateMachine, Stopped, Storage, Time,
 };
 use biglock_doubles::HookedTransport;
-use biglock_doubles::turns::{Due, Loops, THREADS};
+use biglock_doubles::iterations::{Due, Loops, THREADS};
 use biglock_udp::UdpConfig;
 
 use crate::host::{Host, Parcel};
@@ -21,7 +21,7 @@ use crate::probes::Probes;
 use crate::tasks::{NewTask, Tasks};
 
 /// A node that runs this many loop iterations without time passing is considered stuck.
-const MAX_TURNS: usize = 2000;
+const MAX_ITERATIONS: usize = 2000;
 
 /// A real receiver's wait for a datagram ends after this time.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -61,8 +61,8 @@ pub enum State {
 pub struct Machine {
     /// Its transport.
     pub host: Host,
-    /// How long each of the node's [`THREADS`] takes to begin a turn, which stands in for the time
-    /// that the turn takes. Default: no time.
+    /// How long each of the node's [`THREADS`] takes to begin an iteration, which stands in for the
+    /// time that the iteration takes. Default: no time.
     pub delays: [Duration; 6],
     /// Whether those delays only apply to a thread that was idle, and so add a fixed latency.
     pub delays_only_when_idle: bool,
@@ -81,14 +81,14 @@ pub struct Machine {
     /// When the CPU has finished that work, and the datagrams that leave then.
     busy_until: Time,
     unsent: Vec<Parcel>,
-    /// The apply thread's turn, while it sleeps.
+    /// The apply thread's iteration, while it sleeps.
     blocked: Tasks,
     node: Arc<NodeThreads>,
     watch: Arc<Watch>,
     loops: Loops,
     /// When each thread that has work begins it.
     starts: [Option<Time>; 6],
-    /// When the receiver takes its next turn.
+    /// When the receiver runs its next iteration.
     next_read: Time,
 }
 
@@ -199,7 +199,7 @@ impl Machine {
     /// Does the work that is due, and returns the datagrams that leave now.
     pub(crate) fn work(&mut self, now: Time) -> Vec<Parcel> {
         if self.unsent.is_empty() {
-            self.take_turns(now);
+            self.run_threads(now);
             self.unsent = self.host.socket.take_sent();
             let sends: Duration = self.unsent.iter().map(|it| self.cost(it, 1)).sum();
             self.busy_until = now + sends + take(&mut self.arrival_costs);
@@ -210,47 +210,47 @@ impl Machine {
         take(&mut self.unsent)
     }
 
-    /// Runs all turns of the node and its transport that are due at `now`.
-    fn take_turns(&mut self, now: Time) {
+    /// Runs all iterations of the node and its transport that are due at `now`.
+    fn run_threads(&mut self, now: Time) {
         if self.next_read <= now {
             self.next_read = now + READ_TIMEOUT;
             while self.host.run_receiver() {
                 if self.costs.is_some() {
-                    // The turn takes time, in which further datagrams can arrive.
+                    // The iteration takes time, in which further datagrams can arrive.
                     self.next_read = now + Duration::from_nanos(1);
                     break;
                 }
             }
         }
-        for _ in 0..MAX_TURNS {
+        for _ in 0..MAX_ITERATIONS {
             self.blocked.run(now);
-            let (start, thread) = self.next_turn(now);
+            let (start, thread) = self.next_iteration(now);
             if start <= now {
                 self.starts[thread] = self.delays_only_when_idle.then_some(now);
                 let node = self.node.clone();
                 match THREADS[thread] {
                     "apply" if self.may_block => self.blocked.add(NewTask {
-                        body: Box::new(move || apply_turn(&node)),
+                        body: Box::new(move || apply_iteration(&node)),
                         is_dispatcher: false,
                     }),
-                    "apply" => apply_turn(&node),
-                    name => self.loops.turn(name, &node),
+                    "apply" => apply_iteration(&node),
+                    name => self.loops.run_once(name, &node),
                 }
                 continue;
             }
             // The failure detector can give the node more work.
             let transport = self.host.run_sender(now);
-            let threads = self.next_turn(now).0.min(self.blocked.due());
+            let threads = self.next_iteration(now).0.min(self.blocked.due());
             self.due = transport.min(threads).min(self.next_read);
             if now < self.due {
                 return;
             }
         }
-        panic!("a node still has work after {MAX_TURNS} turns in which no time has passed");
+        panic!("a node still has work after {MAX_ITERATIONS} iterations at the same instant");
     }
 
-    /// When the next thread begins a turn, and its position in [`THREADS`].
-    fn next_turn(&mut self, now: Time) -> (Time, usize) {
+    /// When the next thread begins an iteration, and its position in [`THREADS`].
+    fn next_iteration(&mut self, now: Time) -> (Time, usize) {
         let times = self.loops.times_with_checks(locked(&self.watch.0).0);
         let mut first = (Time::NEVER, 0);
         for (thread, due) in times.into_iter().enumerate() {
@@ -263,11 +263,13 @@ impl Machine {
     }
 }
 
-fn apply_turn(node: &NodeThreads) {
-    Loops::default().turn("apply", node);
+fn apply_iteration(node: &NodeThreads) {
+    Loops::default().run_once("apply", node);
     // A real thread does this before it sleeps. Otherwise it would seem to hang.
     let (monitor, outside) = (node.monitor(), &mut Outside::caller());
-    monitor.enter(outside, "end a turn", |state| state.end_apply_turn());
+    monitor.enter(outside, "end an iteration", |state| {
+        state.end_apply_iteration()
+    });
 }
 
 impl Drop for Machine {

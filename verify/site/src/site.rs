@@ -27,7 +27,7 @@ pub struct Datagram {
 
 enum Event {
     Arrival(Vec<Datagram>),
-    Alarm(usize),
+    Timer(usize),
     Change(SocketAddr, State),
 }
 
@@ -101,9 +101,9 @@ impl Site {
         (self.events).schedule(self.now() + time, Event::Arrival(batch));
     }
 
-    /// Calls [`Scenario::on_alarm`] with `number` after this time.
-    pub fn set_alarm(&mut self, time: Duration, number: usize) {
-        (self.events).schedule(self.now() + time, Event::Alarm(number));
+    /// Calls [`Scenario::on_timer`] with `number` after this time.
+    pub fn set_timer(&mut self, time: Duration, number: usize) {
+        (self.events).schedule(self.now() + time, Event::Timer(number));
     }
 
     /// Passes a datagram to its receiver. If its port is closed, a client that sent it is told so.
@@ -169,8 +169,8 @@ pub trait Scenario: Sized {
         batch.into_iter().for_each(|it| self.on_send(it));
     }
 
-    /// Handles an alarm that was [set](Site::set_alarm).
-    fn on_alarm(&mut self, _number: usize) {}
+    /// Handles a timer that was [set](Site::set_timer).
+    fn on_timer(&mut self, _number: usize) {}
 
     /// Handles a datagram that the site has carried.
     fn on_arrival(&mut self, datagram: Datagram) {
@@ -189,7 +189,7 @@ pub trait Scenario: Sized {
                 }
                 Err(due) => match self.site().events.advance(due.min(until)) {
                     Some(Event::Arrival(all)) => all.into_iter().for_each(|it| self.on_arrival(it)),
-                    Some(Event::Alarm(number)) => self.on_alarm(number),
+                    Some(Event::Timer(number)) => self.on_timer(number),
                     Some(Event::Change(address, state)) => self.site().set_state(address, state),
                     None if until < due => return false,
                     None => {}

@@ -123,7 +123,7 @@ impl Run {
             random: random.fork(),
             host: 0,
         };
-        caller.board().last_node = plan.founders;
+        caller.board().last_node = plan.initial_size;
         let mut run = Run {
             site,
             random,
@@ -134,7 +134,7 @@ impl Run {
             held: None,
             traffic: DefaultHasher::new(),
         };
-        (1..=plan.founders).for_each(|id| run.start_node(id));
+        (1..=plan.initial_size).for_each(|id| run.start_node(id));
         run
     }
 
@@ -147,8 +147,8 @@ impl Run {
     /// Starts a node on its disk, which is new at the first start.
     fn start_node(&mut self, id: u64) {
         let (plan, random) = (&self.caller.plan, &mut self.random);
-        let mut node = if id <= plan.founders {
-            Config::new(id, 1..=plan.founders)
+        let mut node = if id <= plan.initial_size {
+            Config::new(id, 1..=plan.initial_size)
         } else {
             Config::joining(id)
         };
@@ -156,8 +156,9 @@ impl Run {
         node.snapshot_after_bytes = plan.snapshot_after_bytes;
         node.trailing_entries = plan.trailing_entries;
         let mut udp = UdpConfig::new(NodeId(id), CLUSTER, address(id));
-        udp.peers =
-            BTreeMap::from_iter((1..=id.max(plan.founders)).map(|it| (NodeId(it), address(it))));
+        udp.peers = BTreeMap::from_iter(
+            (1..=id.max(plan.initial_size)).map(|it| (NodeId(it), address(it))),
+        );
         (udp.keys, udp.insecure, udp.max_datagram) = (keys(plan), true, plan.max_datagram);
         let disk = self.disks.entry(id).or_insert_with(|| {
             let disk = FakeDisk::with_seed(random.u64(..));

@@ -316,7 +316,7 @@ pub fn check_registry(raft: &Raft, index: u64, known: Option<&Registry>) -> Resu
 /// If the registry lacks a voter.
 pub fn check_voters(members: &Members, registry: &Registry) -> Result<(), String> {
     match members.voters().find(|&id| !registry.lists(id)) {
-        Some(id) => Err(format!("{id} votes, and its folder is not registered")),
+        Some(id) => Err(format!("{id} votes, and its directory is not registered")),
         None => Ok(()),
     }
 }

@@ -183,7 +183,7 @@ pub struct Cluster {
     /// The new voters of each membership change, by the position of its log entry.
     named: BTreeMap<Position, Vec<NodeId>>,
     /// The cluster's initial voters, if a node was seen to start with them.
-    founders: Option<Vec<NodeId>>,
+    initial_members: Option<Vec<NodeId>>,
     /// Maps (term, node) to the highest index that the node may acknowledge in that term. Up to
     /// this index, the node's durable log matched the log of that term's leader.
     acked: BTreeMap<(Term, NodeId), u64>,
@@ -252,7 +252,8 @@ impl Cluster {
             (None, None, _) => (now.before.index, Vec::new()),
         };
         if now.before.index == 0 && named.is_empty() && !now.voters.is_empty() {
-            self.founders.get_or_insert_with(|| now.voters.clone());
+            self.initial_members
+                .get_or_insert_with(|| now.voters.clone());
         }
         let members: Vec<_> = [first].into_iter().chain(named).collect();
         let hard_state = now.hard_state;
@@ -319,7 +320,7 @@ impl Cluster {
     /// vote again. The checker therefore forgets the votes that the node cast in or after the term
     /// of the last committed entry.
     #[doc(hidden)]
-    pub fn replace_folder(&mut self, id: NodeId) {
+    pub fn replace_dir(&mut self, id: NodeId) {
         self.nodes.remove(&id);
         let current = self.committed.last().term;
         self.votes
@@ -373,7 +374,10 @@ impl Cluster {
         let since_the_beginning = self.committed.before.index == 0;
         latest
             .map(|(_, voters)| voters)
-            .or(self.founders.as_ref().filter(|_| since_the_beginning))
+            .or(self
+                .initial_members
+                .as_ref()
+                .filter(|_| since_the_beginning))
             .map(Vec::as_slice)
     }
 

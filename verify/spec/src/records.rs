@@ -47,7 +47,7 @@ struct Before {
     committed_in: Option<Position>,
     /// The entries that first appear in this record, and that a rollback must remove.
     new: Vec<Position>,
-    founders: Option<Vec<NodeId>>,
+    initial_members: Option<Vec<NodeId>>,
 }
 
 impl Before {
@@ -71,7 +71,7 @@ impl Before {
             new: marks
                 .filter(|at| !cluster.entries.contains_key(at))
                 .collect(),
-            founders: cluster.founders.clone(),
+            initial_members: cluster.initial_members.clone(),
         }
     }
 
@@ -93,7 +93,7 @@ impl Before {
             cluster.entries.remove(&at);
             cluster.named.remove(&at);
         }
-        cluster.founders = self.founders;
+        cluster.initial_members = self.initial_members;
     }
 }
 

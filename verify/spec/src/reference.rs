@@ -21,7 +21,7 @@ const KEPT: usize = 64;
 pub struct Reference {
     entries: BTreeMap<u64, Entry>,
     /// The cluster's initial members, before any membership change.
-    founders: Option<Members>,
+    initial_members: Option<Members>,
     /// The initial snapshot, if the cluster was restored from a backup.
     start: Option<Snapshot>,
     /// Verified or trusted snapshots, keyed by their last included index.
@@ -40,9 +40,9 @@ impl Reference {
 
     /// Adds the entries that this node has committed after index `known`.
     pub fn learn(&mut self, raft: &Raft, known: u64) {
-        let founders = &raft.settings().members;
-        if self.founders.is_none() && !founders.is_empty() {
-            self.founders = Some(founders.clone());
+        let initial_members = &raft.settings().members;
+        if self.initial_members.is_none() && !initial_members.is_empty() {
+            self.initial_members = Some(initial_members.clone());
         }
         let new = raft.log().iter_from(known + 1);
         for (index, entry) in new.take_while(|(index, _)| *index <= raft.commit()) {
@@ -133,7 +133,7 @@ impl Reference {
             _ => None,
         });
         let before = earlier.map(|earlier| &earlier.members);
-        let members = named.or(before).or(self.founders.as_ref())?.clone();
+        let members = named.or(before).or(self.initial_members.as_ref())?.clone();
         let outside = Outside::claim("reference");
         let mut applier = Applier::new(new);
         if let Some(earlier) = earlier {

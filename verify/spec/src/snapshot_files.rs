@@ -22,15 +22,15 @@ struct Files {
     /// What the check of the files reports.
     lost: Option<LostFiles>,
     /// The size in bytes of the largest snapshot that fits on the disk. `None` means no limit.
-    room: Option<usize>,
+    space: Option<usize>,
     /// Decides what happens when a snapshot is added at the same log position as an existing one:
     /// true keeps the existing snapshot, and false overwrites it.
     keeps_first: bool,
 }
 
-/// Returns a disk-full error if a snapshot of `length` bytes exceeds the size limit `room`.
-pub fn check_room(room: Option<usize>, length: usize) -> Result<(), StorageError> {
-    if room.is_some_and(|room| room < length) {
+/// Returns a disk-full error if a snapshot of `length` bytes exceeds the size limit `space`.
+pub fn check_space(space: Option<usize>, length: usize) -> Result<(), StorageError> {
+    if space.is_some_and(|space| space < length) {
         Err(StorageError::no_room("the simulated disk is full"))
     } else {
         Ok(())
@@ -72,10 +72,10 @@ impl SnapshotFiles {
         self.files().lost = Some(lost);
     }
 
-    /// Limits the size of new snapshots to `room` bytes. A larger snapshot fails with a disk-full
+    /// Limits the size of new snapshots to `space` bytes. A larger snapshot fails with a disk-full
     /// error, and is deleted. `None` removes the limit.
-    pub fn limit(&self, room: Option<usize>) {
-        self.files().room = room;
+    pub fn limit(&self, space: Option<usize>) {
+        self.files().space = space;
     }
 
     /// Whether the snapshot whose last entry is `last` has been made unreadable.
@@ -125,7 +125,7 @@ impl SnapshotStore for SnapshotFiles {
     ) -> Result<u64, StorageError> {
         let mut data = Vec::new();
         state(&mut data).map_err(|_| StorageError::new("the state could not be written"))?;
-        check_room(self.files().room, data.len())?;
+        check_space(self.files().space, data.len())?;
         let length = data.len() as u64;
         self.add(head.last, data.into());
         Ok(length)
@@ -151,7 +151,7 @@ impl SnapshotStore for SnapshotFiles {
         );
         let mut data = before.map_or(Vec::new(), |(_, data)| data);
         data.extend_from_slice(chunk);
-        check_room(files.room, data.len())?;
+        check_space(files.space, data.len())?;
         let received = data.len() as u64;
         let so_far = PartialSnapshot {
             received,

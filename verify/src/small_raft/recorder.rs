@@ -89,7 +89,7 @@ impl Checker for Recorder {
         self.run.record_limit(limit);
     }
 
-    fn lacks_room(&self) {
+    fn lacks_threads(&self) {
         self.leaves_out("a scenario has not run: loom has no room for all threads of its nodes");
         // Mark all goals as reached, so that the skipped scenario does not fail the model. The
         // limit recorded above already tells the user that the search is incomplete.

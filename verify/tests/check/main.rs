@@ -134,8 +134,8 @@ mod trials {
 
     /// Runs one check, which must either hold or fail with the message that its `finds` declares.
     fn is_judged(list: &str, name: &str) -> Tried {
-        let folder = tempfile::tempdir()?;
-        let golden = folder.path().join("golden");
+        let dir = tempfile::tempdir()?;
+        let golden = dir.path().join("golden");
         match ran(list, &golden, &[name, "--exact", "--bless"]) {
             (Some(0), ..) => Ok(()),
             (code, out, err) => Err(format!("{code:?}\n{out}{err}").into()),
@@ -163,8 +163,8 @@ mod trials {
     }
 
     fn missed() -> Tried {
-        let folder = tempfile::tempdir()?;
-        let golden = folder.path().join("golden");
+        let dir = tempfile::tempdir()?;
+        let golden = dir.path().join("golden");
         // A failed check keeps its count, whichever release stored it.
         for release in ["0.0.1", env!("CARGO_PKG_VERSION")] {
             let kept = format!("# counted by biglock-verify {release}\nmissed 7\n");
@@ -179,8 +179,8 @@ mod trials {
     }
 
     fn gone() -> Tried {
-        let folder = tempfile::tempdir()?;
-        let at = |name: &str| folder.path().join(name);
+        let dir = tempfile::tempdir()?;
+        let at = |name: &str| dir.path().join(name);
         fs::write(at("golden"), "gone 3\n")?;
         // Blessing a single check records its execution count, but keeps the stale entry `gone`.
         ran("sound", &at("golden"), &["sound", "--bless"]);

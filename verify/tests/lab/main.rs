@@ -68,7 +68,7 @@ fn a_majority_keeps_serving_after_a_slow_leader_steps_down() {
 /// With this seed, a lagging follower needs three slow snapshot transfers in a row.
 #[test]
 fn a_follower_catches_up_after_three_snapshot_transfers() {
-    lab::holes::snapshots_in_many_pieces(12_850_224);
+    lab::holes::snapshots_in_many_chunks(12_850_224);
 }
 
 /// With this seed, a node with a slow disk and without ordered succession keeps campaigning, while

@@ -77,10 +77,10 @@ impl Counter {
     /// Runs `job` in a child process. Returns the counts per election or commit, and the number of
     /// rounds that were discarded because their election was invalid.
     pub(super) fn count(self, job: &Job, scratch: &Path) -> Result<(Profile, usize), String> {
-        let folder = TempDir::new_in(scratch).map_err(|why| format!("{scratch:?}: {why}"))?;
-        let report = run(self.command(job)?.current_dir(&folder))?;
+        let dir = TempDir::new_in(scratch).map_err(|why| format!("{scratch:?}: {why}"))?;
+        let report = run(self.command(job)?.current_dir(&dir))?;
         let read = |file: &str| {
-            let text = fs::read_to_string(folder.path().join(file));
+            let text = fs::read_to_string(dir.path().join(file));
             text.map_err(|why| format!("the tool's file {file} can't be read: {why}"))
         };
         let intervals = match self {

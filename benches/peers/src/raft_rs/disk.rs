@@ -12,9 +12,9 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// Creates the storage of a node under `folder`.
-    pub(super) fn create(kind: Store, folder: &Path, node: usize) -> Disk {
-        let mut storage = store(kind, folder, node);
+    /// Creates the storage of a node under `dir`.
+    pub(super) fn create(kind: Store, dir: &Path, node: usize) -> Disk {
+        let mut storage = store(kind, dir, node);
         storage.load(&Outside::caller()).expect("an empty storage");
         Disk { storage }
     }

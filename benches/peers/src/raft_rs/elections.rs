@@ -43,7 +43,7 @@ pub struct Elections {
     /// The duration of the latest successful campaign. The next campaign's timeout is scaled from
     /// it, to allow for a slow disk.
     took: Duration,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 /// When the nodes learned of the current leader.
@@ -76,7 +76,7 @@ impl Elections {
         let Setup {
             nodes, pre_vote, ..
         } = setup;
-        let folder = TempDir::new_in(scratch).expect("a temporary folder");
+        let dir = TempDir::new_in(scratch).expect("a temporary directory");
         let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
         let sockets: Vec<UdpSocket> = (0..nodes).map(|_| bind()).collect();
         let address = |socket: &UdpSocket| socket.local_addr().expect("an address");
@@ -93,7 +93,7 @@ impl Elections {
                 // expires. These nodes are never ticked, so the lease would never expire.
                 config.check_quorum = false;
             });
-            let disk = || Disk::create(setup.store, folder.path(), index);
+            let disk = || Disk::create(setup.store, dir.path(), index);
             node.disk = (setup.store != Store::Memory).then(disk);
             let mut member = Member {
                 index,
@@ -116,7 +116,7 @@ impl Elections {
             candidate: 0,
             term: 0,
             took: Duration::ZERO,
-            _folder: folder,
+            _dir: dir,
         }
     }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use biglock_benches::support::hosts::Hosts;
-use biglock_benches::support::nodes::node_folder;
+use biglock_benches::support::nodes::node_dir;
 use biglock_launcher::{Ports, Process};
 use tempfile::TempDir;
 
@@ -26,7 +26,7 @@ pub(super) struct Site<'a> {
 pub(super) struct Nodes {
     /// Each node's process, and the path of the file that captures its standard error.
     processes: Vec<(Process, PathBuf)>,
-    folder: TempDir,
+    dir: TempDir,
     _ports: Ports,
 }
 
@@ -40,11 +40,11 @@ impl Nodes {
     ) -> Result<Nodes> {
         let mut nodes = Nodes {
             processes: Vec::new(),
-            folder: TempDir::new_in(site.scratch)?,
+            dir: TempDir::new_in(site.scratch)?,
             _ports: ports,
         };
         for node in 0..COUNT {
-            let data = node_folder(nodes.folder.path(), node);
+            let data = node_dir(nodes.dir.path(), node);
             let (mut command, log) = (command(node, &data), data.with_extension("log"));
             if site.has_shares {
                 command = in_own_session(&command);

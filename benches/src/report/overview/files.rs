@@ -16,7 +16,7 @@ pub(super) const OUTPUT: &str = "overview.txt";
 pub fn existing_files(scratch: &Path, criterion: Option<&Path>) -> String {
     let existing = |path: PathBuf| std::path::absolute(path).ok().filter(|path| path.is_file());
     let mut lines = String::new();
-    if let Some(plots) = criterion.and_then(|folder| existing(folder.join("report/index.html"))) {
+    if let Some(plots) = criterion.and_then(|dir| existing(dir.join("report/index.html"))) {
         lines += &format!("Plots:  {}\n", plots.display());
     }
     if let Some(output) = existing(scratch.join(OUTPUT)) {
@@ -28,7 +28,7 @@ pub fn existing_files(scratch: &Path, criterion: Option<&Path>) -> String {
 
 /// Finds criterion's output directory in the same way as criterion does. Like criterion, this
 /// ignores Cargo's `--target-dir` and `--target` flags.
-pub(super) fn criterion_folder() -> PathBuf {
+pub(super) fn criterion_dir() -> PathBuf {
     let of_workspace = || {
         let mut cargo = Command::new(var_os("CARGO")?);
         cargo.args(["metadata", "--format-version=1", "--no-deps"]);

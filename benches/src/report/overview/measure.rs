@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::files::{OUTPUT, criterion_folder, existing_files};
+use super::files::{OUTPUT, criterion_dir, existing_files};
 use super::page::{Figures, Source, reason};
 use super::plot::{PLOT, election_plot};
 use super::rows::{Kind, Row};
@@ -121,7 +121,7 @@ impl Source for Measurement {
     }
 
     fn files(&self) -> String {
-        let plots = (!has_flag("--noplot") && !has_flag("-n")).then(criterion_folder);
+        let plots = (!has_flag("--noplot") && !has_flag("-n")).then(criterion_dir);
         existing_files(&self.scratch, plots.as_deref()) + memory_note(&self.scratch)
     }
 

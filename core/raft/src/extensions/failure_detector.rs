@@ -303,7 +303,7 @@ impl Raft {
         // All followers detect the crash at about the same time, and would split the vote if they
         // all campaigned now. So they take turns, one heartbeat interval apart. With leader leases,
         // the turns start only after their promise not to campaign has expired.
-        let promised = check.last_contact + self.promise();
+        let promised = check.last_contact + self.lease_promise();
         let slot = at.now.max(promised) + heartbeat.saturating_mul(self.slot_after(check.node));
         self.deadline = self.deadline.min(slot);
         self.alert_first_successor(check.node);

@@ -75,7 +75,7 @@ impl Raft {
 
     /// How long after the leader's last message this node must not vote or campaign, because the
     /// leader's lease relies on that. Zero if the leader uses no lease.
-    pub(crate) fn promise(&self) -> Duration {
+    pub(crate) fn lease_promise(&self) -> Duration {
         self.ext.lease.promise
     }
 
@@ -113,7 +113,7 @@ impl Raft {
     /// its vote request.
     pub(super) fn keep_promise(&mut self) {
         if let Some(contact) = self.last_contact {
-            self.deadline = self.deadline.max(contact + self.promise());
+            self.deadline = self.deadline.max(contact + self.lease_promise());
         }
     }
 }

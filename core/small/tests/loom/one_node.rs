@@ -160,7 +160,7 @@ pub const STOP: Model = Model {
     goals: &["the stop wakes a caller"],
     size: 3,
     body: |cluster| {
-        if cluster.lacks_room(NODE_THREADS + 1) {
+        if cluster.lacks_threads(NODE_THREADS + 1) {
             return;
         }
         let call = cluster.choose(&["next_line", "next_leader", "propose"]);
@@ -319,7 +319,7 @@ pub const SLEEP: Model = Model {
     goals: &[],
     size: 3,
     body: |cluster| {
-        if cluster.lacks_room(NODE_THREADS + 1) {
+        if cluster.lacks_threads(NODE_THREADS + 1) {
             return;
         }
         let node = cluster.start_without_timer(1);

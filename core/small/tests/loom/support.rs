@@ -16,7 +16,7 @@ use biglock_small::State;
 
 pub(crate) use self::callers::Callers;
 pub use self::cluster::{AT_REST, NO_SEARCH, SAMPLED};
-pub(crate) use self::cluster::{Cluster, NODE_THREADS, ROOM};
+pub(crate) use self::cluster::{Cluster, MAX_THREADS, NODE_THREADS};
 pub(crate) use self::network::{Link, Network};
 pub(crate) use self::node::Node;
 pub use self::properties::{OUTCOMES, View};
@@ -53,7 +53,7 @@ pub trait Checker: Send + Sync {
     /// A part of this execution runs in one order only. `limit` states which.
     fn leaves_out(&self, limit: &'static str);
     /// This scenario does not run, because loom has no room for all threads of its nodes.
-    fn lacks_room(&self);
+    fn lacks_threads(&self);
     /// Receives each event before the properties judge it.
     fn record(&self, thread: &'static str, event: Event<'_>);
 }

@@ -11,7 +11,7 @@ pub const ELECTION: Model = Model {
     goals: &["node 1 wins"],
     size: 3,
     body: |cluster| {
-        if cluster.lacks_room(2 * NODE_THREADS) {
+        if cluster.lacks_threads(2 * NODE_THREADS) {
             return;
         }
         cluster.network().pass_only(|it| it.to != NodeId(3));
@@ -30,7 +30,7 @@ pub const ELECTION: Model = Model {
 pub const ELECTION_AND_STOP: Model = Model {
     property: "two nodes elect a leader, and stop while it commits its first entry",
     body: |cluster| {
-        if cluster.lacks_room(2 * NODE_THREADS) {
+        if cluster.lacks_threads(2 * NODE_THREADS) {
             return;
         }
         cluster.network().pass_only(|it| it.to != NodeId(3));
@@ -53,7 +53,7 @@ pub const COMMIT: Model = Model {
     goals: &["committed", "heartbeats"],
     size: 3,
     body: |cluster| {
-        if cluster.lacks_room(2 * NODE_THREADS) {
+        if cluster.lacks_threads(2 * NODE_THREADS) {
             return;
         }
         cluster.network().campaign(1, &[2]);
@@ -77,7 +77,7 @@ pub const RIVALS: Model = Model {
     goals: &["node 1 wins", "node 2 wins"],
     size: 3,
     body: |cluster| {
-        if cluster.lacks_room(2 * NODE_THREADS) {
+        if cluster.lacks_threads(2 * NODE_THREADS) {
             return;
         }
         cluster

@@ -20,11 +20,11 @@ pub(super) struct Files(BTreeMap<PathBuf, Option<Vec<u8>>>);
 impl Files {
     /// Copies a directory tree. The state machine may have a background thread that modifies it, so
     /// this rereads until two copies match, up to 100 times.
-    pub(super) fn read(folder: &Path) -> io::Result<Files> {
+    pub(super) fn read(dir: &Path) -> io::Result<Files> {
         let mut files = Files::default();
         for _ in 0..100 {
             let mut again = Files::default();
-            again.add(folder, PathBuf::new())?;
+            again.add(dir, PathBuf::new())?;
             if again == files {
                 break;
             }
@@ -54,14 +54,14 @@ impl Files {
         }
     }
 
-    /// Creates a new folder with these files.
-    pub(super) fn write(&self, folder: &Path) -> io::Result<()> {
-        folder.parent().map_or(Ok(()), fs::create_dir_all)?;
-        fs::create_dir(folder)?;
+    /// Creates a new directory with these files.
+    pub(super) fn write(&self, dir: &Path) -> io::Result<()> {
+        dir.parent().map_or(Ok(()), fs::create_dir_all)?;
+        fs::create_dir(dir)?;
         // A directory sorts before its files, so it is created first.
         self.0.iter().try_for_each(|(name, bytes)| match bytes {
-            Some(bytes) => fs::write(folder.join(name), bytes),
-            None => fs::create_dir_all(folder.join(name)),
+            Some(bytes) => fs::write(dir.join(name), bytes),
+            None => fs::create_dir_all(dir.join(name)),
         })
     }
 
@@ -77,22 +77,21 @@ impl Files {
         changed.collect()
     }
 
-    /// Sets the modification time of these files in `folder` to 1970, where the system permits it.
-    pub(super) fn reset_times(&self, folder: &Path) {
+    /// Sets the modification time of these files in `dir` to 1970, where the system permits it.
+    pub(super) fn reset_times(&self, dir: &Path) {
         for name in self.0.keys() {
-            let _ =
-                fs::File::open(folder.join(name)).and_then(|file| file.set_modified(UNIX_EPOCH));
+            let _ = fs::File::open(dir.join(name)).and_then(|file| file.set_modified(UNIX_EPOCH));
         }
     }
 
     /// Whether the difference between the copies `self` and `after` accounts for every write to
-    /// `folder` since [`reset_times`](Files::reset_times).
+    /// `dir` since [`reset_times`](Files::reset_times).
     ///
     /// The copies miss temporary changes, such as a journal that was created and deleted in
     /// between. A crash simulated without that journal would be unrealistic. So this returns false
     /// if a directory, or a file with unchanged contents, has a new modification time.
-    pub(super) fn shows_all_writes(&self, after: &Files, folder: &Path) -> bool {
-        let time = |name| fs::metadata(folder.join(name)).and_then(|file| file.modified());
+    pub(super) fn shows_all_writes(&self, after: &Files, dir: &Path) -> bool {
+        let time = |name| fs::metadata(dir.join(name)).and_then(|file| file.modified());
         let mut equal = (self.0.keys()).filter(|name| self.bytes(name) == after.bytes(name));
         equal.all(|name| time(name).is_ok_and(|time| time == UNIX_EPOCH))
     }
@@ -136,11 +135,11 @@ impl Files {
 /// Runs `write` with the file `name` temporarily replaced by a directory, so that opening or
 /// replacing the file fails. Then restores the file, and returns whether `write` failed.
 pub(super) fn fails_without<E>(
-    folder: &Path,
+    dir: &Path,
     name: &Path,
     write: impl FnOnce() -> Result<(), E>,
 ) -> io::Result<bool> {
-    let (path, aside) = (folder.join(name), folder.with_extension("aside"));
+    let (path, aside) = (dir.join(name), dir.with_extension("aside"));
     let exists = path.exists();
     if exists && fs::rename(&path, &aside).is_err() || fs::create_dir(&path).is_err() {
         return Ok(false);

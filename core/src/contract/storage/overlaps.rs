@@ -182,7 +182,7 @@ impl<'a, 'b> Model<'a, 'b> {
         let term = self.log[&index].term;
         let mut head = samples::head(Position { term, index }, length);
         if index.is_multiple_of(3) {
-            head.members = samples::founders();
+            head.members = samples::initial_members();
         }
         Sample {
             head,

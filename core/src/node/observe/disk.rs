@@ -89,8 +89,8 @@ pub(crate) enum DiskEvent {
     /// A snapshot that was meant to repair lost files has failed. Contains the error message.
     RepairAbandoned(String),
     /// A snapshot did not fit on the disk. Contains the storage's error message.
-    LacksRoom(String),
-    HasRoom,
+    LacksSpace(String),
+    HasSpace,
     /// The disk will soon have no space for a snapshot. Contains its free bytes.
     NearlyFull(u64),
     NoLongerFull,
@@ -113,7 +113,7 @@ pub(crate) struct DiskProblems {
     /// The write that records the replacement for damaged data, once that snapshot is taken. Until
     /// this write is durable, a restart would still need the damaged data.
     replacement_write: Option<WriteId>,
-    lacks_room: bool,
+    lacks_space: bool,
     is_nearly_full: bool,
     abandoned_snapshots: u64,
     refuses_snapshots: bool,
@@ -148,9 +148,9 @@ impl DiskProblems {
 
     pub(crate) fn snapshot_abandoned(&mut self, error: &StorageError) {
         self.abandoned_snapshots += 1;
-        if !std::mem::replace(&mut self.lacks_room, true) {
+        if !std::mem::replace(&mut self.lacks_space, true) {
             self.events
-                .push(DiskEvent::LacksRoom(error.problem().into()));
+                .push(DiskEvent::LacksSpace(error.problem().into()));
         }
     }
 
@@ -165,8 +165,8 @@ impl DiskProblems {
         if std::mem::take(&mut self.refuses_snapshots) {
             self.events.push(DiskEvent::SnapshotAccepted);
         }
-        if std::mem::take(&mut self.lacks_room) {
-            self.events.push(DiskEvent::HasRoom);
+        if std::mem::take(&mut self.lacks_space) {
+            self.events.push(DiskEvent::HasSpace);
         }
     }
 
@@ -242,7 +242,7 @@ impl DiskProblems {
             failed_reads: self.failed_reads,
             damaged: self.is_replacing || raft.has_damage(),
             stalled_followers: self.stalled.ids(),
-            lacks_room: self.lacks_room || self.is_nearly_full,
+            lacks_room: self.lacks_space || self.is_nearly_full,
             abandoned_snapshots: self.abandoned_snapshots,
             ..status
         }

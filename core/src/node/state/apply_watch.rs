@@ -1,8 +1,8 @@
 //! Detects a state machine or callback that blocks the apply thread. The node reports this in its
 //! log and status, and a leader may step down if its snapshot I/O hangs as well.
 //!
-//! A *turn* is one iteration of the apply thread's loop: a batch of callbacks and commands, or
-//! taking or restoring a snapshot.
+//! One iteration of the apply thread's loop runs a batch of callbacks and commands, or takes or
+//! restores a snapshot.
 //!
 //! With snapshots in files, the apply thread reports progress ("continue applying") after a fixed
 //! number of commands or callbacks, or after each one while snapshot I/O hangs. Otherwise a long
@@ -52,19 +52,19 @@ pub(crate) struct ApplyWatch {
 }
 
 impl ApplyWatch {
-    pub(crate) fn turn_begins(&mut self, now: Time, bytes: u64) {
+    pub(crate) fn iteration_begins(&mut self, now: Time, bytes: u64) {
         self.report_timer = Some(Access::new(now, bytes));
         self.seen_returns = self.returns.count();
         self.step_down_timer = self.report_timer;
     }
 
-    pub(crate) fn turn_continues(&mut self, now: Time) {
+    pub(crate) fn iteration_continues(&mut self, now: Time) {
         if let Some(timer) = &mut self.step_down_timer {
             timer.began = now;
         }
     }
 
-    pub(crate) fn turn_ends(&mut self) {
+    pub(crate) fn iteration_ends(&mut self) {
         (self.report_timer, self.step_down_timer) = (None, None);
     }
 

@@ -3,32 +3,32 @@
 //! The node's *data* is its snapshot plus the log since then. The next snapshot can be as large as
 //! that, so the node keeps this much space free, plus a reserve for the commands that are never
 //! refused. A new entry takes space twice, in the log and in the next snapshot, so at most half
-//! of the remaining space is the node's [`Room`]. The [leader](super::growth) refuses commands
-//! beyond the room of a majority.
+//! of the remaining space is the node's [`UsableSpace`]. The [leader](super::growth) refuses
+//! commands beyond the usable space of a majority.
 //!
 //! The estimate is pessimistic, because the log may overwrite or delete data. Only a snapshot shows
 //! that, so the node takes one early:
 //!
-//! - when the log since the last snapshot is larger than the room that is left, and
+//! - when the log since the last snapshot is larger than the usable space that is left, and
 //! - after any command while the disk is nearly full. The no-ops of an idle leader do not count.
 //!
 //! The [pause](super::snapshot_pause) between snapshots limits their rate.
 //!
-//! The leader needs only a majority with room, so the other nodes get entries beyond theirs, for
+//! The leader needs only a majority with space, so the other nodes get entries beyond theirs, for
 //! example while their snapshot still has data that was deleted. Such a node could outgrow a disk
 //! that is large enough. So once these entries would use up its reserve, it takes a snapshot at
 //! once, and no more entries until then. If a snapshot does not fit either, the node accepts all
 //! entries, because deletes may be among them.
 //!
 //! Some storages cannot tell their free space, and the figure ignores most quotas. A node therefore
-//! also has no room from the failure of a snapshot that was due until a retry succeeds.
+//! also has no usable space from the failure of a snapshot that was due until a retry succeeds.
 //!
 //! All of this is off unless the state machine has a
 //! [`growth_check`](crate::StateMachine::growth_check).
 
 use super::NodeState;
 use crate::Time;
-use crate::raft::{Entries, Entry, Payload, Room};
+use crate::raft::{Entries, Entry, Payload, UsableSpace};
 
 /// The smallest reserve, and the smallest log that is worth an early snapshot, in bytes.
 const MIN_RESERVE: u64 = 1 << 20;
@@ -38,25 +38,27 @@ const MIN_RESERVE: u64 = 1 << 20;
 /// are smaller while there is little data.
 const MAX_OVERHEAD: u64 = 24 << 20;
 
-/// A disk is nearly full if its room is below this, or below its data if that is smaller. It is the
-/// size of the largest command over UDP, so that a disk is nearly full before it causes a refusal.
-const LITTLE_ROOM: u64 = 16 << 20;
+/// A disk is nearly full if its usable space is below this, or below its data if that is smaller.
+/// It is the size of the largest command over UDP, so that a disk is nearly full before it causes a
+/// refusal.
+const LITTLE_SPACE: u64 = 16 << 20;
 
 /// A nearly full node checks its free space this many times, once a second, before a command makes
 /// it take another snapshot. The checks find how much the last one has freed. Without them, the
 /// leader could never give a final refusal.
 const CHECKS_PER_SNAPSHOT: u8 = 6;
 
-/// The room of a node with `data` bytes in its snapshot and log, on a disk with `free` bytes.
+/// The usable space of a node with `data` bytes in its snapshot and log, on a disk with `free`
+/// bytes.
 ///
-/// After `room` more bytes, the disk must still have space for all data, for a sixteenth of it as
-/// the log of deletes, for `MIN_RESERVE`, and for the smaller of `MAX_OVERHEAD` and `3 × data`.
-fn room_for(free: u64, data: u64) -> u64 {
-    let room = |fixed: u64, sixteenths: u64| {
+/// After that many more bytes, the disk must still have space for all data, for a sixteenth of it
+/// as the log of deletes, for `MIN_RESERVE`, and for the smaller of `MAX_OVERHEAD` and `3 × data`.
+fn space_for(free: u64, data: u64) -> u64 {
+    let space = |fixed: u64, sixteenths: u64| {
         let spare = free.saturating_sub(MIN_RESERVE + fixed + data / 16 * sixteenths);
         spare / (16 + sixteenths) * 16
     };
-    room(MAX_OVERHEAD, 17).max(room(0, 17 + 3 * 16))
+    space(MAX_OVERHEAD, 17).max(space(0, 17 + 3 * 16))
 }
 
 /// What a node knows about its free disk space.
@@ -96,16 +98,16 @@ impl NodeState {
         self.disk.space.durable = self.raft.durable_log();
     }
 
-    /// Updates the node's room from the storage's `free` bytes.
+    /// Updates the node's usable space from the storage's `free` bytes.
     pub(crate) fn space_checked(&mut self, now: Time, free: Option<u64>) {
         let Some(free) = free.filter(|_| self.growth.is_checked()) else {
             return self.forget_free_space();
         };
-        let (raft, old) = (&self.raft, self.raft.room());
+        let (raft, old) = (&self.raft, self.raft.space());
         let log = raft.bytes_since_snapshot() + raft.unapplied_bytes();
         let data = raft.snapshot_bytes() + log as u64;
         let unwritten = raft.bytes_after(self.disk.space.durable);
-        let mut left = room_for(free.saturating_sub(unwritten), data);
+        let mut left = space_for(free.saturating_sub(unwritten), data);
         let has_grown = |(_, before): &mut (u64, u64)| free >= before.saturating_add(MIN_RESERVE);
         let has_grown = self.disk.space.tried.take_if(has_grown).is_some();
         let has_failed = self.disk.pause.follows_failure();
@@ -113,11 +115,11 @@ impl NodeState {
             self.disk.pause.cut_short(now);
         }
         let can_snapshot = !has_failed && free >= MIN_RESERVE && raft.knows_members();
-        if self.takes_snapshot() && old != Room::UNLIMITED {
+        if self.takes_snapshot() && old != UsableSpace::UNLIMITED {
             // The unfinished snapshot fills the space that was kept for it.
             left = left.max(old.left);
         }
-        let is_nearly_full = left < data.clamp(1, LITTLE_ROOM);
+        let is_nearly_full = left < data.clamp(1, LITTLE_SPACE);
         let covered = self.covered_index();
         let space = &mut self.disk.space;
         let earlier = space.measured.replace((free, covered));
@@ -126,7 +128,7 @@ impl NodeState {
         }
         space.is_nearly_full = is_nearly_full;
         space.checks_left = space.checks_left.saturating_sub(1);
-        self.raft.set_room(Room { left, ..old });
+        self.raft.set_space(UsableSpace { left, ..old });
         let reserve = can_snapshot.then_some(MIN_RESERVE + data / 16);
         self.raft.set_reserve(reserve);
 
@@ -139,7 +141,7 @@ impl NodeState {
         } else {
             left.max(old.ceiling)
         };
-        self.raft.set_room(Room { left, ceiling });
+        self.raft.set_space(UsableSpace { left, ceiling });
         if is_settled || !is_nearly_full {
             self.measures.disk.space_checked(is_nearly_full, free);
         }
@@ -151,7 +153,7 @@ impl NodeState {
             self.measures.disk.space_checked(false, 0);
             self.raft.set_reserve(None);
             if !self.disk.space.has_failed {
-                self.raft.set_room(Room::UNLIMITED);
+                self.raft.set_space(UsableSpace::UNLIMITED);
             }
         }
     }
@@ -170,7 +172,7 @@ impl NodeState {
         if space.tried.is_some_and(|(at, _)| space.last_command <= at) {
             return false;
         }
-        let left = raft.room().left;
+        let left = raft.space().left;
         let shortest = MIN_RESERVE.max(raft.snapshot_bytes() / 64);
         let is_long = raft.bytes_since_snapshot() as u64 > left.max(shortest);
         let is_wanted = if self.disk.pause.is_running() {
@@ -226,9 +228,9 @@ impl NodeState {
         if has_failed {
             space.has_failed = true;
             let (left, ceiling) = (0, 0);
-            self.raft.set_room(Room { left, ceiling });
+            self.raft.set_space(UsableSpace { left, ceiling });
         } else if has_fit && std::mem::take(&mut space.has_failed) && space.measured.is_none() {
-            self.raft.set_room(Room::UNLIMITED);
+            self.raft.set_space(UsableSpace::UNLIMITED);
         }
     }
 }

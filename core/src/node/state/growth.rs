@@ -1,6 +1,6 @@
-//! A leader refuses commands that add data while a majority lacks [room](super::free_space).
+//! A leader refuses commands that add data while a majority lacks [space](super::free_space).
 //!
-//! | the majority's room | command | result |
+//! | the majority's space | command | result |
 //! |---|---|---|
 //! | any | adds no data; opens or closes a session; comes from a timer | appended |
 //! | enough | adds data | appended |
@@ -10,7 +10,7 @@
 //! | too little | adds data, and an earlier attempt may be among the unapplied entries | `Busy` |
 //! | too little | adds data | `NoRoom` |
 //!
-//! A duplicate of the request may arrive just after the room has returned, so the leader keeps
+//! A duplicate of the request may arrive just after space has been freed, so the leader keeps
 //! refusing that command for a while after each refusal. A duplicate can be delayed for even
 //! longer, so a client may take `NoRoom` to mean "did not run" only if all its attempts were
 //! answered.
@@ -23,7 +23,7 @@ use bytes::Bytes;
 use super::NodeState;
 use crate::Time;
 use crate::node::{Decided, ProposeError, Responder};
-use crate::raft::{Entry, Payload, Room, RoomRefused, SessionRequest};
+use crate::raft::{Entry, Payload, SessionRequest, SpaceRefused, UsableSpace};
 
 /// How many refused commands the leader remembers.
 const MAX_REFUSED: usize = 65_536;
@@ -45,7 +45,8 @@ pub(super) struct Growth {
     refusal_order: VecDeque<(u64, u64)>,
     /// Until when `refused` counts, and the error to repeat.
     last_refusal: Option<(Time, ProposeError)>,
-    /// The size of the entry whose refusal was logged, until there is room for such an entry again.
+    /// The size of the entry whose refusal was logged, until there is space for such an entry
+    /// again.
     logged_size: Option<u64>,
 }
 
@@ -88,14 +89,14 @@ impl NodeState {
         self.growth.check = Some(check);
         // An on-disk state machine has resumed after commands that the node will not see.
         self.disk.space.last_command = self.raft.applied();
-        self.raft.set_room(Room::UNLIMITED);
+        self.raft.set_space(UsableSpace::UNLIMITED);
     }
 
     /// The check that the caller must run on its commands, without the lock, before it calls
-    /// `propose_within_room`. `None` if it can simply call `propose`, as is usual.
+    /// `propose_if_space`. `None` if it can simply call `propose`, as is usual.
     #[inline]
     pub(crate) fn required_growth_check(&mut self, now: Time) -> Option<GrowthCheck> {
-        let may_refuse = self.raft.is_room_low() || self.growth.recent_refusal(now).is_some();
+        let may_refuse = self.raft.is_space_low() || self.growth.recent_refusal(now).is_some();
         if may_refuse && self.raft.role().leading().is_some() {
             return self.growth.check;
         }
@@ -104,9 +105,9 @@ impl NodeState {
     }
 
     /// Like [`propose`](NodeState::propose), but also stops at a command for which there is no
-    /// room. Leaves the remaining proposals to the caller, which must drop them without the lock.
+    /// space. Leaves the remaining proposals to the caller, which must drop them without the lock.
     /// The flag is true if the error is such a refusal, which concerns only that command.
-    pub(crate) fn propose_within_room(
+    pub(crate) fn propose_if_space(
         &mut self,
         now: Time,
         proposals: &mut std::vec::IntoIter<Classified>,
@@ -139,9 +140,9 @@ impl NodeState {
         let (count, result) = self.propose(now, admitted);
         let last = self.raft.log().last().index;
         self.growth.last_index = self.growth.last_index.map(|index| index.min(last));
-        let lacks_room = result.is_ok() && refusal.is_err();
-        self.measures.counts.proposals_refused += u64::from(lacks_room);
-        (count, result.and(refusal), lacks_room)
+        let lacks_space = result.is_ok() && refusal.is_err();
+        self.measures.counts.proposals_refused += u64::from(lacks_space);
+        (count, result.and(refusal), lacks_space)
     }
 
     /// A large command can be refused before any node has warned that its disk is nearly full.
@@ -160,16 +161,16 @@ impl NodeState {
         ahead: u64,
         payload: &mut Payload,
     ) -> Result<bool, ProposeError> {
-        let room = self.raft.check_room(now, ahead, entry_size(payload));
-        let room = room.map_err(|why| match why {
-            RoomRefused::NotYet => ProposeError::Busy,
-            RoomRefused::Lacking(nodes) => ProposeError::NoRoom { nodes },
+        let space = self.raft.check_space(now, ahead, entry_size(payload));
+        let space = space.map_err(|why| match why {
+            SpaceRefused::NotYet => ProposeError::Busy,
+            SpaceRefused::Lacking(nodes) => ProposeError::NoRoom { nodes },
         });
         let Some((number, command)) = session_call(payload) else {
-            return room.map(|()| true);
+            return space.map(|()| true);
         };
         let earlier = self.growth.earlier_refusal(now, number).cloned();
-        let Some(why) = earlier.or(room.err()) else {
+        let Some(why) = earlier.or(space.err()) else {
             return Ok(true);
         };
         if !self.would_run(number).ok_or(ProposeError::Busy)? {

@@ -12,7 +12,7 @@
 //! | situation | reaction |
 //! |---|---|
 //! | the directory of a `WithSnapshotFiles` is missing | no repair until it exists again |
-//! | the snapshot does not fit | it is [abandoned](super::no_room) like any other |
+//! | the snapshot does not fit | it is [abandoned](super::out_of_space) like any other |
 //! | the snapshot or the new segment fails otherwise, or is deleted | the repair is abandoned |
 //! | the new segment's directory fsync fails | **the node stops** |
 //! | the storage inside a `WithSnapshotFiles` cannot record the snapshot | **the node stops** |

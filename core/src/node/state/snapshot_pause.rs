@@ -4,8 +4,8 @@
 //! |---|---|---|
 //! | the log has its usual limit; a repair; the leader sends one | at once | after the pause |
 //! | a caller asks for one | at once | after one election timeout |
-//! | the log exceeds the [room](super::free_space) that is left | at once | after the pause¹ |
-//! | the same, with hardly any room left | after the pause | after the pause¹ |
+//! | the log exceeds the remaining [usable space](super::free_space) | at once | after the pause¹ |
+//! | the same, with hardly any space left | after the pause | after the pause¹ |
 //! | the disk is nearly full, and a command has run | after the pause² | after the pause¹ |
 //! | new entries wait, because the reserve is used up | at once | no entries wait |
 //!
@@ -16,7 +16,7 @@
 //! The pause lasts nine times as long as the attempt, which limits early snapshots to a tenth of
 //! the time. A failed attempt has also filled the disk for a moment, which endangers its other
 //! users. So after a failure, the pause lasts at least 4 maximum election timeouts. That doubles up
-//! to 64 with further failures, but the pause ends once the disk has room again.
+//! to 64 with further failures, but the pause ends once the disk has space again.
 //!
 //! A node that does not know its free space takes no early snapshots, and does not time its
 //! attempts. It pauses only after a failure.

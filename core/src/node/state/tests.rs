@@ -213,12 +213,12 @@ fn an_unanswered_read_is_repeated_when_that_is_due() {
     let mut state = follower();
     state.read(Time::ZERO, Responder::call(|_, _| {})).unwrap();
     let first = asked(&state.take_work().messages);
-    let due = state.upkeep_due().expect("a timer is set");
+    let due = state.tick_due().expect("a timer is set");
     let heartbeat = state.raft.settings().heartbeat;
     assert_eq!(due, Time::ZERO + heartbeat);
-    state.upkeep(Time::ZERO + heartbeat / 2);
+    state.tick(Time::ZERO + heartbeat / 2);
     assert!(state.take_work().messages.is_empty());
-    state.upkeep(due);
+    state.tick(due);
     assert_eq!(asked(&state.take_work().messages), first);
 }
 
@@ -295,8 +295,8 @@ fn a_read_ends_although_its_index_is_never_committed_here() {
     assert!(state.take_work().told.is_empty(), "7 is not applied here");
     assert_eq!(state.waiting_callers(), 1);
 
-    let due = state.upkeep_due().expect("a timer is set");
-    state.upkeep(due);
+    let due = state.tick_due().expect("a timer is set");
+    state.tick(due);
     for result in state.take_work().told {
         result.respond(&Outside::claim("test"));
     }
@@ -313,7 +313,7 @@ fn reads_at_one_index_have_their_own_timeouts() {
     let timeout = state.raft.settings().write_timeout();
     for half in 0..10 {
         let now = Time::ZERO + timeout / 2 * half;
-        state.upkeep(now);
+        state.tick(now);
         let _ = state.take_work();
         state.read(now, Responder::call(|_, _| {})).unwrap();
         // The index is never committed here.
@@ -426,7 +426,7 @@ fn a_check_of_the_files_is_still_timed_after_a_failed_chunk() {
         let first = state.take_accesses(Time::ZERO, checks).to_store.remove(0);
         let full = StorageError::no_room("the disk is full");
         state.chunk_written(Time::ZERO, &first.so_far, 1, Err(full));
-        state.upkeep(Time::from_millis(2000));
+        state.tick(Time::from_millis(2000));
         assert_eq!(state.disk_watch.hangs(), checks);
         state.finish_chunks(Time::from_millis(2000), 1);
         assert!(!state.disk_watch.hangs());

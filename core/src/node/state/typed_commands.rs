@@ -138,8 +138,8 @@ impl NodeState {
     }
 
     /// Handles a state whose snapshot would not restore it. The log can still rebuild the state, so
-    /// the node keeps running. It retries as [after a full disk](super::no_room), because a later
-    /// command may remove the value that is at fault.
+    /// the node keeps running. It retries as [after a full disk](super::out_of_space), because a
+    /// later command may remove the value that is at fault.
     pub(super) fn refuse_snapshot(&mut self, why: &StateMachineError) {
         let error = StorageError::new(format!("the state machine {why}"));
         self.measures.disk.snapshot_refused(&error);

@@ -105,7 +105,7 @@ impl Guarded for NodeState {
     fn alarm(&self, waiter: WaiterKind) -> Option<Time> {
         match waiter {
             WaiterKind::Election => self.raft.next_check(),
-            WaiterKind::Leader => self.upkeep_due(),
+            WaiterKind::Leader => self.tick_due(),
             WaiterKind::Apply => self.apply_pause_end(),
             // These threads have no deadline that another thread could move earlier. If they use a
             // timeout, they choose it themselves before they sleep.

@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 use std::io;
 use std::sync::Arc;
 
-use biglock_storage::means_no_room;
+use biglock_storage::means_no_space;
 use thiserror::Error;
 
 use crate::StorageError;
@@ -112,10 +112,11 @@ impl StateMachineError {
 
     /// If a snapshot failed because the disk is full, returns the `StorageError` to report to the
     /// callers that requested it. Returns `None` for any other failure.
-    pub(crate) fn lack_of_room(&self) -> Option<StorageError> {
-        let lacks_room = matches!(self, Self::Snapshot { source, .. } if means_no_room(&**source));
-        lacks_room.then(|| {
-            let remedy = "check that the disk of the state machine has room";
+    pub(crate) fn lack_of_space(&self) -> Option<StorageError> {
+        let lacks_space =
+            matches!(self, Self::Snapshot { source, .. } if means_no_space(&**source));
+        lacks_space.then(|| {
+            let remedy = "check that the disk of the state machine has space";
             StorageError::with_remedy(format!("the state machine {self}"), remedy).into_refusal()
         })
     }

@@ -10,7 +10,7 @@ impl NodeThreads {
     /// arrive during a write share the next fsync (group commit). Returns when the node stops.
     #[doc(hidden)]
     pub fn disk_loop(&self, outside: &mut Outside) {
-        self.run_loop(outside, |outside| self.disk_turn(outside));
+        self.run_loop(outside, |outside| self.disk_iteration(outside));
     }
 
     /// One iteration of the disk thread: waits until there is something to write, and writes until
@@ -19,7 +19,7 @@ impl NodeThreads {
     /// # Errors
     /// If the node stopped.
     #[doc(hidden)]
-    pub fn disk_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
+    pub fn disk_iteration(&self, outside: &mut Outside) -> Result<(), Stopped> {
         let monitor = &self.monitor;
         let work = monitor.enter(outside, "take what to write", |section| {
             section.wait_or_stop(WaiterKind::Disk, "something to write", |state, _| {

@@ -14,7 +14,7 @@ impl NodeThreads {
     pub fn election_loop(&self, outside: &mut Outside) {
         let mut ballot = None;
         self.run_loop(outside, |outside| {
-            ballot = self.election_turn(outside, ballot.take())?;
+            ballot = self.election_iteration(outside, ballot.take())?;
             Ok(())
         });
     }
@@ -28,7 +28,7 @@ impl NodeThreads {
     /// # Errors
     /// If the node stopped.
     #[doc(hidden)]
-    pub fn election_turn(
+    pub fn election_iteration(
         &self,
         outside: &mut Outside,
         ballot: Option<Ballot>,

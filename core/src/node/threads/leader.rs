@@ -17,7 +17,7 @@ impl NodeThreads {
     /// when the node stops.
     #[doc(hidden)]
     pub fn leader_loop(&self, outside: &mut Outside) {
-        self.run_loop(outside, |outside| self.leader_turn(outside));
+        self.run_loop(outside, |outside| self.leader_iteration(outside));
     }
 
     /// One iteration of the leader thread: waits until heartbeats or other periodic tasks are due,
@@ -26,16 +26,16 @@ impl NodeThreads {
     /// # Errors
     /// If the node stopped.
     #[doc(hidden)]
-    pub fn leader_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
+    pub fn leader_iteration(&self, outside: &mut Outside) -> Result<(), Stopped> {
         let work = self.monitor.enter(outside, "send heartbeats", |section| {
             section.wait_or_stop(Leader, "the next heartbeat", |state, now| {
-                match state.upkeep_due() {
+                match state.tick_due() {
                     Some(due) => WaitState::ready_if(due <= now, Some(due)),
                     None => WaitState::NotBefore(state.earliest_heartbeat(now)),
                 }
             })?;
             let now = section.now();
-            section.upkeep(now);
+            section.tick(now);
             Ok(section.take_messages())
         })?;
         self.run_effects(outside, work);

@@ -18,7 +18,7 @@ impl NodeThreads {
     /// file. Returns when the node stops.
     #[doc(hidden)]
     pub fn snapshot_loop(&self, outside: &mut Outside) {
-        self.run_loop(outside, |outside| self.snapshot_turn(outside));
+        self.run_loop(outside, |outside| self.snapshot_iteration(outside));
     }
 
     /// One iteration of the snapshot thread: waits for a frozen state, and writes it.
@@ -26,7 +26,7 @@ impl NodeThreads {
     /// # Errors
     /// If the node stopped.
     #[doc(hidden)]
-    pub fn snapshot_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
+    pub fn snapshot_iteration(&self, outside: &mut Outside) -> Result<(), Stopped> {
         let monitor = &self.monitor;
         let (frozen, is_repair, current) =
             monitor.enter(outside, "take a frozen state", |section| {
@@ -56,7 +56,7 @@ impl NodeThreads {
             // The node survives this failure, so no restart will delete what it has left behind.
             // A save that ran out of space has left nothing, and the current snapshot's own file
             // may have been put back meanwhile.
-            let is_kept = |why: &StorageError| why.lacks_room() && current == Some(head.last);
+            let is_kept = |why: &StorageError| why.lacks_space() && current == Some(head.last);
             if written.as_ref().is_err_and(|why| !is_kept(why)) {
                 store.discard_unrecorded(head.last);
             }

@@ -60,7 +60,7 @@ pub(super) fn close(shared: &Shared, thread: Option<JoinHandle>) {
         (log, state.spare.take(), state.receiving.take())
     }));
     // Any obsolete files that remain are deleted at the next startup.
-    let _ = old_files::delete_all(&*shared.folder);
+    let _ = old_files::delete_all(&*shared.dir);
 }
 
 /// Runs jobs until the storage closes. If `waits` is false, also returns when no job is pending.
@@ -68,7 +68,7 @@ pub(super) fn run(shared: &Shared, waits: bool) {
     let mut unlinked = None;
     while let Some(job) = next_job(shared, unlinked.is_some(), waits) {
         if let Err(error) = run_job(shared, job, &mut unlinked) {
-            large_files::report(&*shared.folder, &error);
+            large_files::report(&*shared.dir, &error);
         }
     }
 }
@@ -95,7 +95,7 @@ fn take_job(state: &mut DiskState, is_shrinking: bool) -> Option<Job> {
         Step::Normal
     };
     let shrink = is_shrinking.then_some(Job::Shrink(step));
-    if state.log_lacks_room {
+    if state.log_lacks_space {
         // A log write has hit a full disk, and its thread deletes the obsolete files itself. Start
         // no new job. Only finish any truncation in progress, which now takes a single step.
         return shrink;
@@ -118,7 +118,7 @@ fn run_job(shared: &Shared, job: Job, unlinked: &mut Option<Shrinking>) -> io::R
             // There is no need to wait for log readers. A reader that has an obsolete segment open
             // either gets the original records or an error, but never wrong data.
             let mut names = retired.segments;
-            names.extend(format::complete_before(&*shared.folder, retired.before)?);
+            names.extend(format::complete_before(&*shared.dir, retired.before)?);
             old_files::retire(shared, names)?;
         }
         Job::Prepare(length) => prepare_spare(shared, length),
@@ -141,7 +141,7 @@ fn prepare_spare(shared: &Shared, length: u64) {
             // Keep this tracing target stable, because users' log filters refer to it.
             const TARGET: &str = "biglock::storage::disk::spare";
             tracing::debug!(target: TARGET, "can't prepare the next file of the log: {error}");
-            let _ = shared.folder.remove(segment::SPARE);
+            let _ = shared.dir.remove(segment::SPARE);
             Spare::Failed
         }
     };
@@ -150,9 +150,9 @@ fn prepare_spare(shared: &Shared, length: u64) {
 
 fn create_spare(shared: &Shared, length: u64) -> io::Result<Prepared> {
     // Up to three segments take space whatever the data is, so keep them small on a small disk.
-    let affordable = shared.folder.free_space().map_or(length, |free| free / 16);
+    let affordable = shared.dir.free_space().map_or(length, |free| free / 16);
     let length = length.min(affordable.max(shared.sizes.shortest_spare));
-    let mut file = shared.folder.create(segment::SPARE)?;
+    let mut file = shared.dir.create(segment::SPARE)?;
     let mut pacer = shared.pacer();
     pacer.growth = GROWTH;
     large_files::extend(shared, &mut *file, length, &mut pacer)?;

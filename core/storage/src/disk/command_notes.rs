@@ -15,7 +15,7 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use super::files::Folder;
+use super::files::Directory;
 use super::log::record::checksum_of;
 
 /// The name of the file with the command notes.
@@ -24,15 +24,15 @@ pub const FILE: &str = "commands.biglock";
 /// The name of the format, and its version.
 const MAGIC: &[u8; 17] = b"biglock-commands\x01";
 
-pub(super) fn read(folder: &dyn Folder) -> Option<Vec<u8>> {
+pub(super) fn read(dir: &dyn Directory) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
-    folder.open(FILE).ok()?.read_to_end(&mut bytes).ok()?;
+    dir.open(FILE).ok()?.read_to_end(&mut bytes).ok()?;
     decode(&bytes)
 }
 
 /// The command notes of a data directory, if they are intact. Needs no write access.
-pub fn read_command_notes(folder: &Path) -> Option<Vec<u8>> {
-    decode(&fs::read(folder.join(FILE)).ok()?)
+pub fn read_command_notes(dir: &Path) -> Option<Vec<u8>> {
+    decode(&fs::read(dir.join(FILE)).ok()?)
 }
 
 fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
@@ -46,15 +46,12 @@ fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
 ///
 /// # Errors
 /// If the file cannot be written.
-pub fn write_command_notes(folder: &Path, notes: &[u8]) -> io::Result<()> {
+pub fn write_command_notes(dir: &Path, notes: &[u8]) -> io::Result<()> {
     let head = [notes.len() as u32, checksum_of(0, notes)].map(u32::to_be_bytes);
     let mut options = fs::File::options();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .open(folder.join(FILE))?;
+    let mut file = options.write(true).create_new(true).open(dir.join(FILE))?;
     file.write_all(&[MAGIC, head.as_flattened(), notes].concat())?;
     file.sync_all()
 }

@@ -6,28 +6,28 @@ use std::path::Path;
 
 use super::files::file_id;
 
-/// Creates one folder, which is private to its owner.
-fn create_private(folder: &Path) -> io::Result<()> {
+/// Creates one directory, which is private to its owner.
+fn create_private(dir: &Path) -> io::Result<()> {
     let builder = &mut fs::DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(builder, 0o700);
-    builder.create(folder)
+    builder.create(dir)
 }
 
 /// A function that fsyncs a directory. Tests replace it.
-type SyncFolder<'a> = &'a mut dyn FnMut(&Path) -> io::Result<()>;
+type SyncDirectory<'a> = &'a mut dyn FnMut(&Path) -> io::Result<()>;
 
 /// Creates the directory and any missing ancestors, and makes the whole path durable.
-pub(super) fn make(folder: &Path, sync: SyncFolder<'_>) -> io::Result<()> {
-    if folder.as_os_str().is_empty() {
+pub(super) fn make(dir: &Path, sync: SyncDirectory<'_>) -> io::Result<()> {
+    if dir.as_os_str().is_empty() {
         return Err(io::Error::new(ErrorKind::InvalidInput, "its path is empty"));
     }
-    let missing: Vec<&Path> = folder
+    let missing: Vec<&Path> = dir
         .ancestors()
         // The last ancestor of a relative path is the empty path, meaning the working directory.
         .take_while(|path| !path.as_os_str().is_empty() && !path.is_dir())
         .collect();
-    sync_ancestors(missing.last().map_or(folder, |first| above(first)), sync)?;
+    sync_ancestors(missing.last().map_or(dir, |first| above(first)), sync)?;
     for path in missing.into_iter().rev() {
         match create_private(path) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
@@ -46,8 +46,8 @@ pub(super) fn make(folder: &Path, sync: SyncFolder<'_>) -> io::Result<()> {
 
 /// Fsyncs the parent of a new directory. That is impossible if this user may write to the parent
 /// but not list it. The new entry's durability is then left to the file system.
-fn sync_parent(folder: &Path, sync: SyncFolder<'_>) -> io::Result<()> {
-    match sync(above(folder)) {
+fn sync_parent(dir: &Path, sync: SyncDirectory<'_>) -> io::Result<()> {
+    match sync(above(dir)) {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
         synced => synced,
     }
@@ -79,34 +79,34 @@ fn if_possible(synced: io::Result<()>) -> io::Result<()> {
 /// created without an fsync, by `mkdir -p`, `cp`, `mv`, or a process that was killed.
 ///
 /// Skips ancestors that this process cannot fsync, because a node needs no access to them.
-fn sync_ancestors(folder: &Path, sync: SyncFolder<'_>) -> io::Result<()> {
-    let Ok(folder) = folder.canonicalize() else {
+fn sync_ancestors(dir: &Path, sync: SyncDirectory<'_>) -> io::Result<()> {
+    let Ok(dir) = dir.canonicalize() else {
         return Ok(());
     };
     let device = |path: &Path| file_id(path).ok().map(|(device, _)| device);
-    let (own, ancestors) = (device(&folder), folder.ancestors().skip(1));
+    let (own, ancestors) = (device(&dir), dir.ancestors().skip(1));
     for path in ancestors.take_while(|path| device(path) == own) {
         if_possible(sync(path))?;
     }
     Ok(())
 }
 
-fn above(folder: &Path) -> &Path {
-    match folder.parent() {
-        None => folder,
-        // A relative path of one component is in the current folder.
+fn above(dir: &Path) -> &Path {
+    match dir.parent() {
+        None => dir,
+        // A relative path of one component is in the current directory.
         Some(above) if above == Path::new("") => Path::new("."),
         Some(above) => above,
     }
 }
 
 /// Fsyncs a directory.
-pub(super) fn sync(folder: &Path) -> io::Result<()> {
+pub(super) fn sync(dir: &Path) -> io::Result<()> {
     if cfg!(windows) {
         // Windows has no directory fsync, and cannot open a directory like a file.
         return Ok(());
     }
-    fs::File::open(folder)?.sync_all()
+    fs::File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use biglock_raft::NodeId;
 
-use crate::error::means_no_room;
+use crate::error::means_no_space;
 use crate::{StorageError, inodes, write_access};
 
 /// The remedy for a node that lost data. The node cannot know whether it is the only member, or
@@ -32,7 +32,7 @@ pub(crate) fn failed(action: &str, file: &Path, cause: impl Display, remedy: &st
 pub(crate) fn unwritable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError {
     move |cause| {
         let remedy = write_access::remedy(&cause);
-        let remedy = remedy.unwrap_or("check that the disk has room and is sound");
+        let remedy = remedy.unwrap_or("check that the disk has space and is sound");
         let remedy = format!("{remedy}, then start the node again");
         failed("write", file, cause, &remedy)
     }
@@ -41,7 +41,7 @@ pub(crate) fn unwritable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError 
 /// The error for a failed fsync at startup. Linux reports the failure only once, so a later start
 /// can succeed although the data has not reached the disk.
 pub(super) fn unsynced(file: &Path) -> impl Fn(io::Error) -> StorageError {
-    let remedy = "check that the disk has room and is sound. If the directory is a fresh copy, \
+    let remedy = "check that the disk has space and is sound. If the directory is a fresh copy, \
         keep the original, and copy it again before you start the node";
     move |cause| failed("fsync", file, cause, remedy)
 }
@@ -49,9 +49,9 @@ pub(super) fn unsynced(file: &Path) -> impl Fn(io::Error) -> StorageError {
 /// The error for a failed snapshot write. The incomplete file is deleted, so a full disk is
 /// reported as a harmless `no_room` error.
 pub(super) fn unsaved(file: &Path) -> impl Fn(io::Error) -> StorageError {
-    let remedy = "check that the disk has room for a further snapshot";
+    let remedy = "check that the disk has space for a further snapshot";
     move |cause| {
-        if means_no_room(&cause) {
+        if means_no_space(&cause) {
             failed("write", file, cause, remedy).into_refusal()
         } else {
             unwritable(file)(cause)
@@ -85,7 +85,7 @@ pub(crate) fn damaged(file: &Path, what: impl Display) -> StorageError {
     StorageError::with_remedy(problem, &format!("check the disk; {REPLACE}"))
 }
 
-/// The error for a folder or a file that has disappeared while the storage uses it.
+/// The error for a directory or a file that has disappeared while the storage uses it.
 pub(super) fn vanished(path: &Path) -> StorageError {
     vanished_with_detail(path, "")
 }

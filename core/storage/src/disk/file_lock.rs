@@ -16,10 +16,10 @@ pub(crate) const LOCK: &str = "lock";
 pub(crate) struct FileLock(fs::File);
 
 impl FileLock {
-    /// Locks the file `name` in `folder`, creating it if necessary. Fails on platforms where std
+    /// Locks the file `name` in `dir`, creating it if necessary. Fails on platforms where std
     /// does not support `File::try_lock`, such as Android as of Rust 1.95.
-    pub(super) fn take(folder: &Path, name: &str) -> Result<FileLock, StorageError> {
-        let path = folder.join(name);
+    pub(super) fn take(dir: &Path, name: &str) -> Result<FileLock, StorageError> {
+        let path = dir.join(name);
         let fail = |cause: io::Error| {
             let remedy = write_access::remedy(&cause);
             let remedy = remedy.unwrap_or("check that this user may write to the directory");
@@ -32,7 +32,7 @@ impl FileLock {
             Err(TryLockError::WouldBlock) => Err(StorageError::new(format!(
                 "{} is in use: another node is running on it; stop that node if it is an earlier \
                  run of this one, and otherwise check the path: {OWN_DIRECTORY}",
-                folder.display()
+                dir.display()
             ))),
             Err(TryLockError::Error(cause)) => Err(fail(cause)),
         }

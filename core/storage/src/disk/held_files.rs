@@ -70,8 +70,8 @@ mod tests {
         use std::os::windows::fs::OpenOptionsExt;
 
         const SHARE_READ: u32 = 1;
-        let folder = tempfile::tempdir().unwrap();
-        let [from, to] = ["from", "to"].map(|name| folder.path().join(name));
+        let dir = tempfile::tempdir().unwrap();
+        let [from, to] = ["from", "to"].map(|name| dir.path().join(name));
         for held in [&from, &to] {
             fs::write(&from, "new").unwrap();
             fs::write(&to, "old").unwrap();

@@ -24,11 +24,11 @@ use biglock_base::codec;
 use biglock_raft::{Identity, NodeId, StorageId};
 
 use super::error::{REPLACE, refused, unreadable, unwritable};
-use super::files::{Folder, may_recreate};
+use super::files::{Directory, may_recreate};
 use super::log::record::checksum_of;
 use super::shared::Shared;
 use crate::StorageError;
-use crate::error::means_no_room;
+use crate::error::means_no_space;
 
 pub(super) const FILE: &str = "identity.biglock";
 /// The temporary name of a new identity file, until it is durable. If a file with this name is
@@ -38,15 +38,15 @@ pub(super) const UNFINISHED: &str = "identity.new";
 const MAGIC: &[u8; 16] = b"biglock-identity";
 const VERSION: u8 = 1;
 
-/// Reads the identity, and makes it durable. Creates one if the folder has none.
+/// Reads the identity, and makes it durable. Creates one if the directory has none.
 pub(super) fn open(shared: &Shared, node: NodeId) -> Result<Identity, StorageError> {
-    let folder = &*shared.folder;
-    let path = folder.path(FILE);
-    if let Some(identity) = read(folder, node)? {
+    let dir = &*shared.dir;
+    let path = dir.path(FILE);
+    if let Some(identity) = read(dir, node)? {
         repeat_failed_write(shared, node, &identity).map_err(unwritable(&path))?;
         return Ok(identity);
     }
-    let random = folder.random().map_err(unwritable(&path))?;
+    let random = dir.random().map_err(unwritable(&path))?;
     let identity = Identity {
         folder: StorageId(random.clamp(StorageId::LOST.0 + 1, StorageId::REMOVED.0 - 1)),
         registry: None,
@@ -55,10 +55,10 @@ pub(super) fn open(shared: &Shared, node: NodeId) -> Result<Identity, StorageErr
     Ok(identity)
 }
 
-/// Reads the identity, if the folder has one.
-pub(super) fn read(folder: &dyn Folder, node: NodeId) -> Result<Option<Identity>, StorageError> {
-    let path = folder.path(FILE);
-    let mut file = match folder.open(FILE) {
+/// Reads the identity, if the directory has one.
+pub(super) fn read(dir: &dyn Directory, node: NodeId) -> Result<Option<Identity>, StorageError> {
+    let path = dir.path(FILE);
+    let mut file = match dir.open(FILE) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(unreadable(&path))?,
     };
@@ -79,22 +79,22 @@ impl Fingerprint {
 }
 
 /// Whether the file has the expected content. Fails if the file is missing.
-pub(super) fn is_intact(folder: &dyn Folder, expected: Fingerprint) -> io::Result<bool> {
+pub(super) fn is_intact(dir: &dyn Directory, expected: Fingerprint) -> io::Result<bool> {
     let mut bytes = Vec::new();
-    folder.open(FILE)?.read_to_end(&mut bytes)?;
+    dir.open(FILE)?.read_to_end(&mut bytes)?;
     Ok(Fingerprint(checksum_of(0, &bytes)) == expected)
 }
 
 /// Reads the identity of a stopped node, if its file is intact. Needs no write access.
-pub fn read_identity(folder: &Path, node: NodeId) -> Option<Identity> {
-    let path = folder.join(FILE);
+pub fn read_identity(dir: &Path, node: NodeId) -> Option<Identity> {
+    let path = dir.join(FILE);
     decode(&fs::read(&path).ok()?, &path, node).ok()
 }
 
 /// The ID of a data directory, if its identity file is intact and shows that the cluster knows
 /// `node` by that ID. Needs no write access.
-pub fn registered_folder(folder: &Path, node: NodeId) -> Option<StorageId> {
-    let identity = read_identity(folder, node)?;
+pub fn registered_dir(dir: &Path, node: NodeId) -> Option<StorageId> {
+    let identity = read_identity(dir, node)?;
     let (_, registry) = identity.registry?;
     registry
         .folders
@@ -144,11 +144,11 @@ fn decode(bytes: &[u8], path: &Path, node: NodeId) -> Result<Identity, StorageEr
 ///
 /// A node must be able to start on a full disk, so a lack of space leaves this to the next start.
 fn repeat_failed_write(shared: &Shared, node: NodeId, identity: &Identity) -> io::Result<()> {
-    if !shared.folder.names()?.iter().any(|name| name == UNFINISHED) {
+    if !shared.dir.names()?.iter().any(|name| name == UNFINISHED) {
         return Ok(());
     }
     match replace(shared, node, identity) {
-        Err(error) if means_no_room(&error) => Ok(()),
+        Err(error) if means_no_space(&error) => Ok(()),
         replaced => replaced?,
     }
 }
@@ -156,7 +156,7 @@ fn repeat_failed_write(shared: &Shared, node: NodeId, identity: &Identity) -> io
 /// Replaces the identity, and returns when it is durable.
 pub(super) fn write(shared: &Shared, node: NodeId, identity: &Identity) -> io::Result<()> {
     match replace(shared, node, identity) {
-        Err(error) if may_recreate(&*shared.folder, &error) => replace(shared, node, identity)?,
+        Err(error) if may_recreate(&*shared.dir, &error) => replace(shared, node, identity)?,
         replaced => replaced?,
     }
 }
@@ -164,17 +164,17 @@ pub(super) fn write(shared: &Shared, node: NodeId, identity: &Identity) -> io::R
 /// Writes and fsyncs a new file, and renames it. The old file stays intact if this fails. The inner
 /// result is that of the directory fsync after the rename.
 fn replace(shared: &Shared, node: NodeId, identity: &Identity) -> io::Result<io::Result<()>> {
-    let mut file = shared.folder.create(UNFINISHED)?;
+    let mut file = shared.dir.create(UNFINISHED)?;
     file.write_at(0, &encode(node, identity))?;
     file.sync()?;
-    let synced = shared.rename_durably(|| shared.folder.rename(UNFINISHED, FILE))?;
-    Ok(mark_if_failed(&*shared.folder, synced))
+    let synced = shared.rename_durably(|| shared.dir.rename(UNFINISHED, FILE))?;
+    Ok(mark_if_failed(&*shared.dir, synced))
 }
 
 /// Passes on the result of a directory fsync, and leaves a sign for the next start if it failed.
 /// The failure can discard a pending rename of the identity file, even one by an earlier process.
-pub(super) fn mark_if_failed(folder: &dyn Folder, synced: io::Result<()>) -> io::Result<()> {
-    synced.inspect_err(|_| drop(folder.create(UNFINISHED)))
+pub(super) fn mark_if_failed(dir: &dyn Directory, synced: io::Result<()>) -> io::Result<()> {
+    synced.inspect_err(|_| drop(dir.create(UNFINISHED)))
 }
 
 fn split(bytes: &[u8]) -> Option<(u8, u32, &[u8])> {

@@ -45,7 +45,7 @@ mod needed;
 mod watch;
 
 use super::error::vanished;
-use super::files::{Folder, is_missing};
+use super::files::{Directory, is_missing};
 use super::shared::Shared;
 use crate::StorageError;
 use crate::traits::LostFiles;
@@ -66,7 +66,7 @@ pub(super) enum Scope {
 /// An I/O error other than a missing file does not prove that data is lost, so it only withholds
 /// the all-clear.
 pub(super) fn check(shared: &Shared, scope: Scope) -> Result<Option<LostFiles>, StorageError> {
-    let folder = &*shared.folder;
+    let dir = &*shared.dir;
     let expected = shared.enter("find the current files", |state| {
         (!state.closed).then(|| (state.watch.begin_check(scope), state.watch.knows_of_loss()))
     });
@@ -77,12 +77,12 @@ pub(super) fn check(shared: &Shared, scope: Scope) -> Result<Option<LostFiles>, 
         if knows_of_loss {
             (file, file.find_loss_by_reading(shared))
         } else {
-            (file, file.find_loss(folder))
+            (file, file.find_loss(dir))
         }
     }));
     // This comes last, so that a directory that moves during the check causes no warning.
-    if !folder.is_in_place() {
-        return Err(vanished(&folder.path("")));
+    if !dir.is_in_place() {
+        return Err(vanished(&dir.path("")));
     }
     if !knows_of_loss && all_are_intact(&findings) {
         return Ok(None);
@@ -91,7 +91,7 @@ pub(super) fn check(shared: &Shared, scope: Scope) -> Result<Option<LostFiles>, 
     // cannot save a snapshot until the operator has created that directory again.
     let is_lost_snapshot = |it: &Finding| matches!(it, (NeededFile::Snapshot(_), Ok(Some(_))));
     let lacks_snapshot = findings.iter().any(is_lost_snapshot);
-    let lacks_directory = lacks_snapshot && folder.names().is_err_and(|error| is_missing(&error));
+    let lacks_directory = lacks_snapshot && dir.names().is_err_and(|error| is_missing(&error));
     let (report, lost) = shared.enter("record lost files", |state| {
         if state.closed {
             return (None, None);
@@ -107,17 +107,17 @@ pub(super) fn check(shared: &Shared, scope: Scope) -> Result<Option<LostFiles>, 
     });
     if let Some(report) = report {
         // The repair is a warning too, so that a log level that shows the loss also shows its end.
-        let text = describe(folder, &report, lacks_directory);
+        let text = describe(dir, &report, lacks_directory);
         tracing::warn!(target: "biglock::disk", "{text}");
     }
     Ok(lost)
 }
 
-fn describe(folder: &dyn Folder, report: &Report, lacks_directory: bool) -> String {
+fn describe(dir: &dyn Directory, report: &Report, lacks_directory: bool) -> String {
     let (file, others) = match *report {
         Report::Lost { file, others } => (file, others),
         Report::Repaired => {
-            let path = folder.path("");
+            let path = dir.path("");
             return format!(
                 "the log and the snapshot in {} are complete again, so a restart loses no data",
                 path.display()
@@ -143,6 +143,6 @@ fn describe(folder: &dyn Folder, report: &Report, lacks_directory: bool) -> Stri
          again. Do not stop it until it reports the repair, because its memory may hold the only \
          copy. Stop whatever changes the files, {create}and make sure of free disk space. With a \
          `SnapshotStore` of your own, commit a write and call `Node::snapshot`",
-        folder.path(&file.name()).display()
+        dir.path(&file.name()).display()
     )
 }

@@ -41,12 +41,12 @@ pub fn is_generated(name: &str) -> bool {
     is_data_file(name) || is_expendable(name) || name == LOCK
 }
 
-/// Fails if a new storage in `folder`, which has the entries `names`, would delete or overwrite a
+/// Fails if a new storage in `dir`, which has the entries `names`, would delete or overwrite a
 /// file that another program may have created.
 ///
 /// A creation makes `biglock.writes`, then `log.new`, and renames that to the log before it makes
 /// any other such file. So only `log.new` can be left over in a directory that has no log.
-pub fn refuse_reserved_names(folder: &Path, names: &[String]) -> Result<(), StorageError> {
+pub fn refuse_reserved_names(dir: &Path, names: &[String]) -> Result<(), StorageError> {
     let was_begun = names.iter().any(|name| name == write_numbers::FILE);
     let is_left_over = |name: &str| was_begun && name == segment::UNFINISHED;
     match names
@@ -56,7 +56,7 @@ pub fn refuse_reserved_names(folder: &Path, names: &[String]) -> Result<(), Stor
         Some(name) => Err(StorageError::with_remedy(
             format!(
                 "{} contains {name}, which a node would mistake for one of its own files",
-                folder.display()
+                dir.display()
             ),
             "move it, or choose another directory",
         )),

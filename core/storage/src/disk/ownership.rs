@@ -28,7 +28,7 @@ use super::shared::Shared;
 use super::snapshot::format::{self, COMPLETE};
 use super::snapshot::store::Snapshots;
 use super::space::large_files;
-use crate::error::means_no_room;
+use crate::error::means_no_space;
 use crate::{StorageError, write_access};
 
 /// An empty file, which says that no storage needs any of the directory's snapshots.
@@ -40,44 +40,44 @@ const REMEDY: &str = "start this node with its own directory, or give a new node
 /// file that `stored` refers to durable, or creates the marker. Returns whether it refers to a
 /// file.
 pub(super) fn claim(shared: &Shared, stored: &Stored) -> Result<bool, StorageError> {
-    let folder = &*shared.folder;
+    let dir = &*shared.dir;
     // A snapshot with data was stored before the storage was wrapped, and needs no file.
     let recorded = stored.snapshot.as_ref().filter(|it| it.data.is_empty());
     let update_marker = || match recorded {
-        Some(_) => ignore_missing(folder.remove(MARKER)),
-        None => folder.create(MARKER).map(drop),
+        Some(_) => ignore_missing(dir.remove(MARKER)),
+        None => dir.create(MARKER).map(drop),
     };
     if let Some(snapshot) = recorded {
         let name = format::name(snapshot.last, COMPLETE);
         if !is_same(&Snapshots::new(shared).head(snapshot.last)?, snapshot) {
             let why = format!("it is the snapshot of another storage; {REMEDY}");
-            return Err(refused(&folder.path(&name), why));
+            return Err(refused(&dir.path(&name), why));
         }
-        sync_found(folder, &name)?;
+        sync_found(dir, &name)?;
     } else {
         check_unrecorded(shared, stored)?;
     }
     let synced = shared.rename_durably(|| match update_marker() {
         // A node must be able to start on a full disk, and has warned if it lacks write access.
-        Err(why) if means_no_room(&why) || write_access::remedy(&why).is_some() => Ok(()),
+        Err(why) if means_no_space(&why) || write_access::remedy(&why).is_some() => Ok(()),
         updated => updated,
     });
-    let synced = synced.map_err(unwritable(&folder.path(MARKER)))?;
-    synced.map_err(unsynced(&folder.path("")))?;
+    let synced = synced.map_err(unwritable(&dir.path(MARKER)))?;
+    synced.map_err(unsynced(&dir.path("")))?;
     Ok(recorded.is_some())
 }
 
 /// Removes the marker after a batch has referred to a file. Returns whether that has succeeded.
 pub(super) fn remove_marker(shared: &Shared) -> bool {
-    let removed = shared.rename_durably(|| ignore_missing(shared.folder.remove(MARKER)));
-    let report = |error: &_| large_files::report(&*shared.folder, error);
+    let removed = shared.rename_durably(|| ignore_missing(shared.dir.remove(MARKER)));
+    let report = |error: &_| large_files::report(&*shared.dir, error);
     removed.flatten().inspect_err(report).is_ok()
 }
 
 /// Checks the complete snapshots in the directory of a storage that refers to none of them.
 fn check_unrecorded(shared: &Shared, stored: &Stored) -> Result<(), StorageError> {
-    let (folder, path) = (&*shared.folder, shared.folder.path(""));
-    let names = folder.names().map_err(unreadable(&path))?;
+    let (dir, path) = (&*shared.dir, shared.dir.path(""));
+    let names = dir.names().map_err(unreadable(&path))?;
     let has_marker = names.iter().any(|name| name == MARKER);
     // A storage gets its identity when it is created, so an identity is no sign of use.
     let is_new = *stored == Stored::default().with_identity(stored.identity.clone());
@@ -96,7 +96,7 @@ fn check_unrecorded(shared: &Shared, stored: &Stored) -> Result<(), StorageError
                  {REMEDY}. If this is the right directory, and the node has crashed during its \
                  first snapshot, move the file away"
             );
-            return Err(refused(&folder.path(name), why));
+            return Err(refused(&dir.path(name), why));
         }
     }
     Ok(())

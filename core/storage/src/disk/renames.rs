@@ -56,14 +56,14 @@ impl Shared {
         &self,
         rename: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<io::Result<()>> {
-        if !self.folder.sync_can_fail() {
-            return rename().map(|()| self.folder.sync());
+        if !self.dir.sync_can_fail() {
+            return rename().map(|()| self.dir.sync());
         }
         let (syncs, outside) = (&self.syncs, &mut Outside::claim(self.thread).again());
         let failed_before = syncs.enter(outside, "begin a rename", |state| state.failed);
         rename()?;
         syncs.enter(outside, "begin an fsync", |state| state.running += 1);
-        let synced = self.folder.sync();
+        let synced = self.dir.sync();
         Ok(syncs.enter(outside, "end an fsync", |section| {
             section.running -= 1;
             synced.inspect_err(|_| section.failed += 1)?;

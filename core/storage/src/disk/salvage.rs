@@ -32,7 +32,7 @@ use biglock_lock::Clock;
 use biglock_raft::{Entry, HardState, Members, NodeId, Position, Suffix, Term};
 
 use super::error::{other_owner, refused, unknown_format, unreadable, unwritable};
-use super::files::{Folder, RealFolder};
+use super::files::{Directory, RealDirectory};
 use super::log::record::{self, HEADER};
 use super::log::recovery;
 use super::log::replayed::compact_clones;
@@ -70,38 +70,38 @@ pub struct Salvaged {
 /// # Errors
 /// If the directory belongs to another node or release, has nothing to keep, or the disk fails.
 pub fn salvage(path: &Path, id: NodeId) -> Result<Option<Salvaged>, StorageError> {
-    let folder = Arc::new(RealFolder::make(path).map_err(unreadable(path))?);
-    salvage_in(folder, path, id, Sizes::default())
+    let dir = Arc::new(RealDirectory::make(path).map_err(unreadable(path))?);
+    salvage_in(dir, path, id, Sizes::default())
 }
 
 /// Like [`salvage`], for any directory. Errors refer to the directory as `path`.
 pub fn salvage_in(
-    folder: Arc<dyn Folder>,
+    dir: Arc<dyn Directory>,
     path: &Path,
     id: NodeId,
     sizes: Sizes,
 ) -> Result<Option<Salvaged>, StorageError> {
     let mut log = Scan::default();
-    let segments = segment::list(&*folder)?;
-    let superseding = without_ruined_end(&*folder, &segments)?;
+    let segments = segment::list(&*dir)?;
+    let superseding = without_ruined_end(&*dir, &segments)?;
     for (at, &first) in segments.iter().enumerate() {
-        log.read_segment(&*folder, first, superseding.get(at + 1).copied(), id)?;
+        log.read_segment(&*dir, first, superseding.get(at + 1).copied(), id)?;
     }
     // A legacy redb database (formats 1 to 3) has no log records to salvage.
-    if folder.path("biglock.redb").exists() {
+    if dir.path("biglock.redb").exists() {
         return Ok(None);
     }
-    let (_, last) = WriteNumbers::open(folder.clone()).map_err(unreadable(path))?;
+    let (_, last) = WriteNumbers::open(dir.clone()).map_err(unreadable(path))?;
     let acknowledged = last.as_ref().map_or(0, |last| last.acknowledged);
     if log.writes < acknowledged {
         log.record_gap("the end of the log", log.writes + 1, acknowledged);
     }
-    let base = log.choose_snapshot(folder.clone(), sizes)?;
+    let base = log.choose_snapshot(dir.clone(), sizes)?;
     if segments.is_empty() && base.index > 0 {
         log.damage.push("all files of the log".into());
     }
     if log.damage.is_empty() && log.is_complete() {
-        let shared = Shared::new(folder.clone(), sizes, Clock::monotonic());
+        let shared = Shared::new(dir.clone(), sizes, Clock::monotonic());
         let has_corrupt_end = !segments.is_empty()
             && recovery::read(&shared, &segments, id).is_ok_and(|read| {
                 write_numbers::check(path, &read.state.now, last.as_ref(), read.tail).is_err()
@@ -119,7 +119,7 @@ pub fn salvage_in(
             another node's data directory";
         return Err(refused(path, why));
     }
-    log.rewrite(&*folder, &segments, id, base, entries)
+    log.rewrite(&*dir, &segments, id, base, entries)
         .map_err(unwritable(path))?;
     if log.damage.is_empty() {
         log.damage.push("a file of the log, or its end".into());
@@ -141,13 +141,13 @@ pub fn salvage_in(
 /// - The new segment has no intact record, but a segment after it has one.
 /// - The new segment's first record is intact, and the copy after that record is damaged.
 fn without_ruined_end<'a>(
-    folder: &dyn Folder,
+    dir: &dyn Directory,
     mut segments: &'a [u64],
 ) -> Result<&'a [u64], StorageError> {
     while let [earlier @ .., first] = segments
         && !earlier.is_empty()
     {
-        let bytes = read_file(folder, *first)?;
+        let bytes = read_file(dir, *first)?;
         let mut rest = bytes.as_slice();
         let salt = segment::read_salt(&mut rest).unwrap_or_default();
         let numbers = first.saturating_sub(1)..number_limit(*first, &bytes);
@@ -160,11 +160,11 @@ fn without_ruined_end<'a>(
 }
 
 /// Reads the whole file of segment `first`.
-fn read_file(folder: &dyn Folder, first: u64) -> Result<Vec<u8>, StorageError> {
+fn read_file(dir: &dyn Directory, first: u64) -> Result<Vec<u8>, StorageError> {
     let (name, mut bytes) = (segment::name(first), Vec::new());
-    let file = folder.open(&name);
+    let file = dir.open(&name);
     file.and_then(|mut file| file.read_to_end(&mut bytes))
-        .map_err(unreadable(&folder.path(&name)))?;
+        .map_err(unreadable(&dir.path(&name)))?;
     Ok(bytes)
 }
 
@@ -221,13 +221,13 @@ impl Scan {
     /// following segment takes over.
     fn read_segment(
         &mut self,
-        folder: &dyn Folder,
+        dir: &dyn Directory,
         first: u64,
         next: Option<u64>,
         id: NodeId,
     ) -> Result<(), StorageError> {
         let name = segment::name(first);
-        let (path, bytes) = (folder.path(&name), read_file(folder, first)?);
+        let (path, bytes) = (dir.path(&name), read_file(dir, first)?);
         match bytes.strip_prefix(b"biglock-log").and_then(<[u8]>::first) {
             Some(&later) if later > segment::VERSION => {
                 let known = format!("formats 1 to {}", segment::VERSION);
@@ -359,16 +359,16 @@ impl Scan {
     /// and index. Both are zero if there is no such snapshot.
     fn choose_snapshot(
         &mut self,
-        folder: Arc<dyn Folder>,
+        dir: Arc<dyn Directory>,
         sizes: Sizes,
     ) -> Result<Position, StorageError> {
-        let names = folder.names().map_err(unreadable(&folder.path("")))?;
+        let names = dir.names().map_err(unreadable(&dir.path("")))?;
         let stored = |name: &String| format::position(name, format::COMPLETE);
         let mut candidates: Vec<Position> = names.iter().filter_map(stored).collect();
         candidates.extend(Some(self.snapshot).filter(|named| named.index > 0));
         candidates.sort_by_key(|last| (last.index, last.term));
         candidates.dedup();
-        let store = Snapshots::new(&Shared::new(folder, sizes, Clock::monotonic()));
+        let store = Snapshots::new(&Shared::new(dir, sizes, Clock::monotonic()));
         let mut chosen = None;
         for last in candidates.into_iter().rev() {
             // A crash can leave a newer snapshot than the recorded one. Unless other damage causes
@@ -395,7 +395,7 @@ impl Scan {
     /// snapshots are deleted when the directory is next opened.
     fn rewrite(
         &self,
-        folder: &dyn Folder,
+        dir: &dyn Directory,
         segments: &[u64],
         id: NodeId,
         snapshot: Position,
@@ -422,10 +422,10 @@ impl Scan {
             }
         }));
         for &first in segments {
-            folder.remove(&segment::name(first))?;
+            dir.remove(&segment::name(first))?;
         }
         // Empty `biglock.writes`, because its write numbers do not apply to the new log.
-        folder.create(write_numbers::FILE)?;
-        Segment::create(folder, &State::new(id), changes).map(drop)
+        dir.create(write_numbers::FILE)?;
+        Segment::create(dir, &State::new(id), changes).map(drop)
     }
 }

@@ -23,7 +23,7 @@ use biglock_raft::{
 };
 use bytes::Bytes;
 
-use super::files::{File, Folder, RealFolder};
+use super::files::{Directory, File, RealDirectory};
 use super::log::segment;
 use super::log::write_numbers::{self, WriteNumbers};
 use super::shared::Shared;
@@ -45,8 +45,8 @@ pub(crate) fn open(disk: &FakeDisk) -> Result<DiskStorage, StorageError> {
     )
 }
 
-pub(crate) fn shared(folder: impl Folder + 'static) -> Shared {
-    Shared::new(Arc::new(folder), Sizes::default(), Clock::manual())
+pub(crate) fn shared(dir: impl Directory + 'static) -> Shared {
+    Shared::new(Arc::new(dir), Sizes::default(), Clock::manual())
 }
 
 fn log_written(shared: &Shared, bytes: usize) {
@@ -138,7 +138,7 @@ pub(crate) fn snapshot(term: u64, index: u64, size: usize) -> Snapshot {
     }
 }
 
-/// The batches of a storage's life: the founding members, appended entries, a replaced end, one
+/// The batches of a storage's life: the initial members, appended entries, a replaced end, one
 /// that is cut off, a snapshot in the middle of the log, one of several blocks beyond its end, and
 /// an empty one.
 pub(crate) fn life() -> Vec<Batch> {

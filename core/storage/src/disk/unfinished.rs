@@ -9,7 +9,7 @@ use std::path::Path;
 use biglock_raft::{Identity, Log, NodeId, Payload, Term};
 
 use super::error::unreadable;
-use super::files::{Folder, RealFolder};
+use super::files::{Directory, RealDirectory};
 use super::identity;
 use super::log::state::Change;
 use super::log::{recovery, segment};
@@ -21,9 +21,9 @@ use crate::StorageError;
 pub const UNFINISHED: &str = "biglock.unfinished";
 
 /// The cause and the remedy for a directory that is refused because of its marker.
-pub fn unfinished_message(folder: &Path) -> String {
+pub fn unfinished_message(dir: &Path) -> String {
     // Name each file, because a pattern such as `snapshot-*` could match a user's backup.
-    let names = RealFolder::at(folder).and_then(|folder| folder.names());
+    let names = RealDirectory::at(dir).and_then(|dir| dir.names());
     let mut names = names.unwrap_or_default();
     names.retain(|name| is_generated(name));
     names.sort();
@@ -33,14 +33,14 @@ pub fn unfinished_message(folder: &Path) -> String {
          a node has run there and you need its data, delete only the file {UNFINISHED}. Otherwise, \
          once that command has ended, run it again with a new directory. To reuse this one, delete \
          only these files, in this order: {files}{UNFINISHED}",
-        folder.display()
+        dir.display()
     )
 }
 
 /// Fails if the directory has the marker, unless a node has run there since. Changes nothing.
 pub(super) fn check(shared: &Shared, id: NodeId) -> Result<(), StorageError> {
-    let path = shared.folder.path("");
-    let names = shared.folder.names().map_err(unreadable(&path))?;
+    let path = shared.dir.path("");
+    let names = shared.dir.names().map_err(unreadable(&path))?;
     if names.iter().any(|name| name == UNFINISHED) && !node_has_run(shared, id)? {
         return Err(StorageError::new(unfinished_message(&path)));
     }
@@ -51,10 +51,10 @@ pub(super) fn check(shared: &Shared, id: NodeId) -> Result<(), StorageError> {
 fn node_has_run(shared: &Shared, id: NodeId) -> Result<bool, StorageError> {
     // A node creates the identity when it starts. `recover` does not copy that file, and creates it
     // only after appending a record of its own to the copied log.
-    let Some(identity) = identity::read(&*shared.folder, id)? else {
+    let Some(identity) = identity::read(&*shared.dir, id)? else {
         return Ok(false);
     };
-    let segments = segment::list(&*shared.folder)?;
+    let segments = segment::list(&*shared.dir)?;
     if segments.is_empty() {
         return Ok(false);
     }

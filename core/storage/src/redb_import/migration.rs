@@ -23,7 +23,7 @@ use crate::disk::log::state::{Change, Progress, State};
 use crate::disk::shared::Shared;
 use crate::disk::snapshot::store::Snapshots;
 
-/// The database in the folder of an earlier version.
+/// The database in the directory of an earlier version.
 pub(crate) const DATABASE: &str = "biglock.redb";
 
 /// The size of the entries in one record, in bytes.
@@ -50,26 +50,25 @@ pub(super) fn run(
     id: NodeId,
     read: impl FnOnce(&Path) -> Result<OldContents, StorageError>,
 ) -> Result<Option<String>, StorageError> {
-    let folder = &*shared.folder;
-    let names = folder.names().map_err(unreadable(&folder.path("")))?;
+    let dir = &*shared.dir;
+    let names = dir.names().map_err(unreadable(&dir.path("")))?;
     if !names.iter().any(|name| name == DATABASE) {
         return Ok(None);
     }
-    let database = folder.path(DATABASE);
+    let database = dir.path(DATABASE);
     let old = read(&database)?;
     let log_is_newer = newer_write(shared, id, &old)?.is_some();
     if !log_is_newer {
-        let (changes, segments) = (changes(&old.stored), segment::list(folder)?);
+        let (changes, segments) = (changes(&old.stored), segment::list(dir)?);
         if let Some(snapshot) = &old.stored.snapshot {
             Snapshots::new(shared).put(snapshot)?;
         }
-        let path = folder.path(&segment::name(old.writes + 1));
+        let path = dir.path(&segment::name(old.writes + 1));
         for first in segments {
-            folder
-                .remove(&segment::name(first))
+            dir.remove(&segment::name(first))
                 .map_err(unwritable(&path))?;
         }
-        Segment::create(folder, &state(id, &old), &changes).map_err(unwritable(&path))?;
+        Segment::create(dir, &state(id, &old), &changes).map_err(unwritable(&path))?;
         // Keep this tracing target stable, because users' log filters refer to it.
         tracing::info!(
             target: "biglock::storage::disk::migration",
@@ -77,7 +76,7 @@ pub(super) fn run(
             database.display()
         );
     }
-    let removed = folder.remove(DATABASE).and_then(|()| folder.sync());
+    let removed = dir.remove(DATABASE).and_then(|()| dir.sync());
     removed.map_err(unwritable(&database))?;
     Ok(old.dropped.filter(|_| !log_is_newer))
 }
@@ -88,7 +87,7 @@ pub(super) fn newer_write(
     id: NodeId,
     old: &OldContents,
 ) -> Result<Option<u64>, StorageError> {
-    let segments = segment::list(&*shared.folder)?;
+    let segments = segment::list(&*shared.dir)?;
     if segments.first().is_none_or(|first| *first <= old.writes) {
         return Ok(None);
     }

@@ -1,4 +1,4 @@
-//! The folders of earlier releases.
+//! The directories of earlier releases.
 
 #[cfg(feature = "redb")]
 mod databases;

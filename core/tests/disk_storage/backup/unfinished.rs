@@ -4,10 +4,10 @@ use std::fs;
 
 use biglock::raft::{ClusterId, Registry, StorageId};
 use biglock::{Batch, DiskStorage, Members, NodeId, Outside, Payload, Storage};
-use biglock_doubles::data_folder::{entry, load, open, refusal, snapshot, state, write};
+use biglock_doubles::data_dir::{entry, load, open, refusal, snapshot, state, write};
 
 use self::Step::*;
-use crate::{FILE, folder};
+use crate::{FILE, dir};
 
 const MARKER: &str = "biglock.unfinished";
 
@@ -69,11 +69,11 @@ fn run(storage: &mut DiskStorage, steps: &[Step]) {
 }
 
 fn opens_after(steps: &[Step]) -> bool {
-    let folder = folder();
-    run(&mut open(folder.path(), 1), steps);
-    fs::write(folder.path().join(MARKER), "").unwrap();
+    let dir = dir();
+    run(&mut open(dir.path(), 1), steps);
+    fs::write(dir.path().join(MARKER), "").unwrap();
     let attempt = || {
-        DiskStorage::open(folder.path(), 1)
+        DiskStorage::open(dir.path(), 1)
             .map(drop)
             .map_err(|why| why.to_string())
     };
@@ -144,11 +144,11 @@ fn a_directory_in_which_a_node_has_run_since_opens() {
 
 #[test]
 fn a_partial_copy_is_reported_as_incomplete_and_left_unchanged() {
-    let folder = folder();
-    let log = folder.path().join(FILE);
-    fs::write(folder.path().join(MARKER), "").unwrap();
-    assert!(refusal(folder.path(), 1).contains("is incomplete"));
+    let dir = dir();
+    let log = dir.path().join(FILE);
+    fs::write(dir.path().join(MARKER), "").unwrap();
+    assert!(refusal(dir.path(), 1).contains("is incomplete"));
     assert!(!log.exists());
     fs::write(&log, "biglock").unwrap();
-    assert!(refusal(folder.path(), 1).contains("is incomplete"));
+    assert!(refusal(dir.path(), 1).contains("is incomplete"));
 }

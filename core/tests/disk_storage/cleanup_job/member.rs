@@ -8,8 +8,8 @@ use biglock::kv::KvStore;
 use biglock::lock::Monitor;
 use biglock::{Clock, Config, DiskStorage, LocalNetwork, Node, NodeId, Outside};
 use biglock_doubles::EagerStorage;
-use biglock_doubles::data_folder::WRITES;
-use biglock_doubles::disk::{FakeDisk, Folder};
+use biglock_doubles::data_dir::WRITES;
+use biglock_doubles::disk::{Directory, FakeDisk};
 use biglock_doubles::watchdog::start_node;
 
 /// The election timeouts are long enough for the clocks to advance by whole seconds.
@@ -29,8 +29,8 @@ impl Member {
     pub fn start(network: &LocalNetwork, id: u64, disk: FakeDisk) -> Member {
         let mut sizes = Sizes::default();
         (sizes.shortest_spare, sizes.longest_spare) = (4 << 10, 4 << 10);
-        let folder = Arc::new(disk.clone());
-        let opened = DiskStorage::open_in(folder, NodeId(id), sizes, Clock::manual()).unwrap();
+        let dir = Arc::new(disk.clone());
+        let opened = DiskStorage::open_in(dir, NodeId(id), sizes, Clock::manual()).unwrap();
         disk.recognize_by(WRITES);
         let mut config = Config::new(id, 1..=3);
         config.clock = Clock::manual();

@@ -11,8 +11,8 @@ use biglock::raft::{ClusterId, Marks, Registry};
 use biglock::{
     Batch, Clock, DiskStorage, NodeId, Outside, Storage, StorageError, Stored, WithSnapshotFiles,
 };
-use biglock_doubles::data_folder::{log_and_snapshot, state};
-use biglock_doubles::disk::{FakeDisk, Folder, State};
+use biglock_doubles::data_dir::{log_and_snapshot, state};
+use biglock_doubles::disk::{Directory, FakeDisk, State};
 
 type Opened<S> = Result<S, StorageError>;
 
@@ -22,7 +22,7 @@ mod fs {
     use std::io::{self, Read, Write};
     use std::path::Path;
 
-    use biglock_doubles::disk::{self, FakeDisk, Folder};
+    use biglock_doubles::disk::{self, Directory, FakeDisk};
 
     thread_local!(pub(super) static DISK: RefCell<FakeDisk> = RefCell::default());
 
@@ -99,9 +99,9 @@ mod fs {
 
 fn disk_storage(disk: &FakeDisk) -> Opened<DiskStorage> {
     // Each write starts a segment, so that there are older ones.
-    let (folder, mut sizes) = (Arc::new(disk.clone()), Sizes::default());
+    let (dir, mut sizes) = (Arc::new(disk.clone()), Sizes::default());
     (sizes.long, sizes.long_after_snapshot) = (0, 0);
-    DiskStorage::open_in(folder, NodeId(1), sizes, Clock::manual())
+    DiskStorage::open_in(dir, NodeId(1), sizes, Clock::manual())
 }
 
 fn load(storage: &mut impl Storage) -> Result<Stored, StorageError> {

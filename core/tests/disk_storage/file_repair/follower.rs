@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use biglock::disk_parts::{File, Folder, Sizes};
+use biglock::disk_parts::{Directory, File, Sizes};
 use biglock::{Clock, Config, DiskStorage, NodeId, Outside, StateMachine, Storage};
 use biglock_doubles::cluster::{append, last};
 use biglock_doubles::disk::FakeDisk;
@@ -18,7 +18,7 @@ use crate::scripted::{Scripted, open_fake};
 pub enum Fate {
     /// Its file cannot be created, although open files can still be written.
     ReadOnly,
-    NoRoom,
+    NoSpace,
     FailedFsync,
     /// A job deletes it as soon as it has its final name.
     Deleted,
@@ -37,20 +37,20 @@ pub struct Snapshots {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Directory {
+pub struct FaultyDirectory {
     pub disk: FakeDisk,
     snapshots: Arc<Mutex<Snapshots>>,
 }
 
-impl Directory {
+impl FaultyDirectory {
     pub fn snapshots(&self) -> MutexGuard<'_, Snapshots> {
         self.snapshots.lock().unwrap()
     }
 
     /// Opens the storage without its background thread.
     pub fn storage(&self) -> DiskStorage {
-        let folder = Arc::new(self.clone());
-        DiskStorage::open_in(folder, NodeId(1), Sizes::default(), Clock::manual()).unwrap()
+        let dir = Arc::new(self.clone());
+        DiskStorage::open_in(dir, NodeId(1), Sizes::default(), Clock::manual()).unwrap()
     }
 
     /// Durably deletes the newest file with this prefix.
@@ -62,7 +62,7 @@ impl Directory {
     }
 }
 
-impl Folder for Directory {
+impl Directory for FaultyDirectory {
     fn path(&self, name: &str) -> PathBuf {
         self.disk.path(name)
     }
@@ -81,7 +81,7 @@ impl Folder for Directory {
             snapshots.attempts += 1;
             match snapshots.fate {
                 Some(Fate::ReadOnly) => return Err(io::ErrorKind::ReadOnlyFilesystem.into()),
-                Some(Fate::NoRoom) => return Err(io::ErrorKind::StorageFull.into()),
+                Some(Fate::NoSpace) => return Err(io::ErrorKind::StorageFull.into()),
                 _ => {}
             }
         }
@@ -185,14 +185,14 @@ impl Follower {
     }
 
     /// Checks for the all-clear, and that a power failure would lose nothing.
-    pub fn assert_repaired(&mut self, directory: &Directory) {
+    pub fn assert_repaired(&mut self, directory: &FaultyDirectory) {
         self.pass_seconds(1);
         assert!(!self.shows_loss(), "no all-clear");
         self.assert_saved(directory);
     }
 
     /// Checks that a power failure would lose nothing.
-    pub fn assert_saved(&self, directory: &Directory) {
+    pub fn assert_saved(&self, directory: &FaultyDirectory) {
         let disk = FakeDisk::new(directory.disk.state().crashed(|_, _| false));
         assert!(disk.file("identity.biglock").is_some());
         let stored = open_fake(&disk).load(&Outside::caller()).unwrap();

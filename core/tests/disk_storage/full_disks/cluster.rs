@@ -15,7 +15,7 @@ use biglock_doubles::watchdog::start_node;
 
 pub const MIB: usize = 1 << 20;
 
-/// A free space that leaves no room, although the log still has space for many small entries.
+/// Free bytes that leave no usable space, although many small entries still fit in the log.
 pub const TOO_LITTLE: Option<usize> = Some(MIB / 2);
 
 type NewMachine = Box<dyn Fn(u64) -> Box<dyn StateMachine>>;
@@ -149,8 +149,8 @@ impl Cluster {
         }
     }
 
-    /// Retries as a client does, until there is a result or the refusal for lack of room. The error
-    /// lists the nodes that the refusal names.
+    /// Retries as a client does, until there is a result or the refusal for lack of space. The
+    /// error lists the nodes that the refusal names.
     fn retry<T>(
         &mut self,
         attempt: impl Fn(&Cluster, &Node) -> Result<Option<T>, ProposeError>,

@@ -40,7 +40,7 @@ fn under_load_the_pause_grows_to_a_limit_so_that_deleted_data_is_found() {
     // The pauses double from 3.2 to 51.2 seconds, which are 64 election timeouts.
     assert_eq!(failures(&cluster), 10);
     (0..128).for_each(|key| drop(cluster.write(delete(key)).unwrap()));
-    cluster.until("room", |it| it.write(put(0)).is_ok());
+    cluster.until("space", |it| it.write(put(0)).is_ok());
 }
 
 /// A state of 2 MiB with a timer that is never due. Its first encoding waits at its gate.
@@ -73,7 +73,7 @@ fn snapshots(cluster: &Cluster, id: u64) -> u64 {
     cluster.nodes[&id].metrics().snapshots_taken
 }
 
-/// A cluster in which only node `full` lacks room. Its snapshot has taken over four seconds.
+/// A cluster in which only node `full` lacks space. Its snapshot has taken over four seconds.
 fn after_a_slow_snapshot(full: u64) -> Cluster {
     let (opener, encoding) = gate();
     let (encoding, mut cluster) = (Cell::new(Some(encoding)), Cluster::new());

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 
-use biglock::disk_parts::{Folder, Salvaged, Sizes, salvage};
+use biglock::disk_parts::{Directory, Salvaged, Sizes, salvage};
 use biglock::{Batch, Clock, DiskStorage, Entry, NodeId, Stored};
-use biglock_doubles::data_folder::{entry, load, open, snapshot, state, write};
+use biglock_doubles::data_dir::{entry, load, open, snapshot, state, write};
 use biglock_doubles::disk::FakeDisk;
 use biglock_doubles::sweep;
 use fastrand::Rng;
@@ -105,12 +105,12 @@ fn damage(files: &mut Files, random: &mut Rng) -> Option<String> {
 
 /// The report and the contents after salvaging, or `None` if nothing can be kept.
 fn salvaged(files: &Files) -> Option<(Option<Salvaged>, Stored)> {
-    let folder = crate::folder();
+    let dir = crate::dir();
     for (name, bytes) in files {
-        fs::write(folder.path().join(name), bytes).unwrap();
+        fs::write(dir.path().join(name), bytes).unwrap();
     }
-    match salvage(folder.path(), NodeId(1)) {
-        Ok(report) => Some((report, load(&mut open(folder.path(), 1)))),
+    match salvage(dir.path(), NodeId(1)) {
+        Ok(report) => Some((report, load(&mut open(dir.path(), 1)))),
         Err(why) => {
             assert!(why.to_string().contains("use a backup"), "{why}");
             None

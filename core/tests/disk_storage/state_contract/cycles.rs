@@ -7,7 +7,7 @@ use biglock::contract::{Violation, check_state_on_disk};
 use biglock::{Applied, Bookmark, BoxError, Bytes, RestoreError, StateMachine, codec};
 
 use self::Design::*;
-use crate::folder;
+use crate::dir;
 
 /// The wrong designs derive the last ID from the newest row, which fails only just after a delete.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -28,8 +28,8 @@ struct Table {
 }
 
 impl Table {
-    fn open(design: Design, folder: &Path) -> Result<Table, BoxError> {
-        let path = folder.join("table");
+    fn open(design: Design, dir: &Path) -> Result<Table, BoxError> {
+        let path = dir.join("table");
         let (rows, last_id, bookmarks) = match fs::read(&path) {
             Ok(bytes) => codec::decode(&bytes)?,
             Err(_) => Default::default(),
@@ -99,7 +99,7 @@ impl StateMachine for Table {
 fn check_cycles(design: Design, is_expected: impl Fn(&Result<(), Violation>) -> bool) {
     let short = [2, 3, 6].map(|period| (1..period).map(move |place| (period, place)));
     for (period, place) in short.into_iter().flatten().chain([(16, 15)]) {
-        let open = |folder: &Path| Table::open(design, folder);
+        let open = |dir: &Path| Table::open(design, dir);
         let command = |number| {
             if number % period == place {
                 "delete"
@@ -107,7 +107,7 @@ fn check_cycles(design: Design, is_expected: impl Fn(&Result<(), Violation>) -> 
                 "insert"
             }
         };
-        let checked = check_state_on_disk(folder(), open, command, |table| table.rows.clone());
+        let checked = check_state_on_disk(dir(), open, command, |table| table.rows.clone());
         assert!(is_expected(&checked), "{place} of {period}: {checked:?}");
     }
 }

@@ -12,7 +12,7 @@ use biglock::{
 };
 
 use self::Design::*;
-use crate::folder;
+use crate::dir;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Design {
@@ -34,7 +34,7 @@ enum Design {
 /// Counts the commands, and replies with a cached copy of the count.
 struct Counter {
     design: Design,
-    folder: PathBuf,
+    dir: PathBuf,
     count: Arc<Mutex<u64>>,
     cached: u64,
     /// A cached deadline, which is derived from the count.
@@ -46,14 +46,14 @@ struct Counter {
 }
 
 impl Counter {
-    fn open(design: Design, folder: &Path) -> Result<Counter, BoxError> {
-        let (count, bookmarks) = match fs::read(folder.join("count")) {
+    fn open(design: Design, dir: &Path) -> Result<Counter, BoxError> {
+        let (count, bookmarks) = match fs::read(dir.join("count")) {
             Ok(bytes) => codec::decode(&bytes)?,
             Err(_) => (0, Vec::new()),
         };
         Ok(Counter {
             design,
-            folder: folder.into(),
+            dir: dir.into(),
             count: Arc::new(Mutex::new(count)),
             cached: if design == StaleAfterRestart {
                 0
@@ -95,7 +95,7 @@ impl StateMachine for Counter {
         let mut reply = [self.cached, 0];
         if self.design == UnorderedReplies {
             // The directories of the instances are numbered.
-            let digit = self.folder.to_string_lossy().bytes().last().unwrap();
+            let digit = self.dir.to_string_lossy().bytes().last().unwrap();
             reply.rotate_left(usize::from(digit % 2));
         }
         codec::encode(&reply).into()
@@ -110,9 +110,9 @@ impl StateMachine for Counter {
         }
         self.bookmarks.push(bookmark.bytes.clone());
         if std::mem::take(&mut self.is_changed) {
-            let new = self.folder.join("new");
+            let new = self.dir.join("new");
             fs::write(&new, codec::encode(&(self.count(), &self.bookmarks)))?;
-            fs::rename(new, self.folder.join("count"))?;
+            fs::rename(new, self.dir.join("count"))?;
         }
         Ok(())
     }
@@ -126,7 +126,7 @@ impl StateMachine for Counter {
     }
 
     fn try_freeze(&mut self) -> Result<Box<dyn FrozenState>, BoxError> {
-        let checkpoint = self.folder.join("checkpoint");
+        let checkpoint = self.dir.join("checkpoint");
         if self.design == KeepsItsCheckpoint {
             fs::create_dir(&checkpoint).map_err(|_| "the checkpoint exists")?;
         }
@@ -182,8 +182,8 @@ impl Drop for View {
 }
 
 fn check(design: Design) -> Result<(), Violation> {
-    let open = |folder: &Path| Counter::open(design, folder);
-    check_state_on_disk(folder(), open, |_| "count", |state| state.count())
+    let open = |dir: &Path| Counter::open(design, dir);
+    check_state_on_disk(dir(), open, |_| "count", |state| state.count())
 }
 
 #[test]
@@ -199,10 +199,10 @@ fn replies_may_contain_a_hash_set() {
 #[test]
 fn the_commands_may_run_out() {
     let check = |design, count| {
-        let open = |folder: &Path| Counter::open(design, folder);
+        let open = |dir: &Path| Counter::open(design, dir);
         let commands = vec!["count"; count];
         let command = |number| commands[number as usize];
-        check_state_on_disk(folder(), open, command, |state| state.count())
+        check_state_on_disk(dir(), open, command, |state| state.count())
     };
     check(BlocksWhileFrozen, 32).unwrap();
     check(BlocksWhileFrozen, 256).unwrap();

@@ -30,13 +30,13 @@ impl Stepped {
         let threads = Node::assemble(config(1, 1), storage, wire, machine, None).unwrap();
         let outside = &mut Outside::claim("election");
         threads.monitor().tick(outside, Time::from_millis(1000));
-        let mut ballot = threads.election_turn(outside, None).unwrap();
+        let mut ballot = threads.election_iteration(outside, None).unwrap();
         while ballot.is_some() {
-            ballot = threads.election_turn(outside, ballot).unwrap();
+            ballot = threads.election_iteration(outside, ballot).unwrap();
         }
         let node = Node::over(threads.clone());
         let _grant = node.propose(command).unwrap();
-        threads.apply_turn(outside).unwrap();
+        threads.apply_iteration(outside).unwrap();
         Stepped {
             threads,
             node,
@@ -51,13 +51,13 @@ impl Stepped {
         let mut lines = Lines::of(|| {
             for now in (self.millis..=end).map(Time::from_millis) {
                 threads.monitor().tick(outside, now);
-                if self.has(|state| state.upkeep_due().is_some_and(|due| due <= now)) {
-                    threads.leader_turn(outside).unwrap();
+                if self.has(|state| state.tick_due().is_some_and(|due| due <= now)) {
+                    threads.leader_iteration(outside).unwrap();
                 }
-                let is_due_again = self.has(|state| state.upkeep_due() <= Some(now));
+                let is_due_again = self.has(|state| state.tick_due() <= Some(now));
                 assert!(!is_due_again, "the leader thread spins");
                 if !self.is_apply_blocked && self.has(NodeState::has_apply_work) {
-                    threads.apply_turn(outside).unwrap();
+                    threads.apply_iteration(outside).unwrap();
                 }
             }
         });

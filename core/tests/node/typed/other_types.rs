@@ -136,9 +136,9 @@ pub fn write_earlier_directory(path: &Path) {
 
 #[test]
 fn an_edit_that_arrives_with_this_release_is_stopped_by_the_earlier_notes() {
-    let folder = tempfile::tempdir().unwrap();
-    write_earlier_directory(folder.path());
-    let storage = || DiskStorage::open(folder.path(), 1).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    write_earlier_directory(dir.path());
+    let storage = || DiskStorage::open(dir.path(), 1).unwrap();
     assert_stops(
         storage(),
         only::<widened::Journal>(),

@@ -80,9 +80,9 @@ fn a_wrapper_without_the_check_is_refused_before_anything_is_written() {
 
 #[test]
 fn a_caller_of_apply_without_the_check_is_refused_on_a_directory_of_the_previous_release() {
-    let (folder, database) = (tempfile::tempdir().unwrap(), Database::default());
-    write_earlier_directory(folder.path());
-    let storage = || DiskStorage::open(folder.path(), 1).unwrap();
+    let (dir, database) = (tempfile::tempdir().unwrap(), Database::default());
+    write_earlier_directory(dir.path());
+    let storage = || DiskStorage::open(dir.path(), 1).unwrap();
     let stored = || storage().load(&Outside::claim("test")).unwrap();
     let before = stored();
     let refused = start(storage(), wrap(on_disk::<first::Order>(&database), false));

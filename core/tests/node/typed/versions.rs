@@ -109,9 +109,9 @@ fn a_new_cluster_starts_with_the_latest_version() {
 /// The initial states of the two programs differ.
 #[test]
 fn a_node_stops_in_a_cluster_that_began_with_another_version() {
-    for [founder, other] in [[only(), first_and_second()], [first_and_second(), only()]] {
+    for [initial_member, other] in [[only(), first_and_second()], [first_and_second(), only()]] {
         let mut storage = SharedStorage::default();
-        let check = founder.command_check().unwrap();
+        let check = initial_member.command_check().unwrap();
         let upgrade = Payload::Command(check.first_command().unwrap());
         let entries = [Payload::StateVersion(StateVersion::LATEST), upgrade];
         write_log(&mut storage, 1, entries.into());

@@ -7,8 +7,8 @@ const NEW: &str = "fedcba9876543210fedcba9876543210";
 
 #[test]
 fn a_file_that_cannot_be_used_is_refused_with_its_reason() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("keys");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("keys");
     let refused = |text: &[u8]| {
         fs::write(&file, text).unwrap();
         let error = Keys::read(&file).unwrap_err().to_string();
@@ -25,7 +25,7 @@ fn a_file_that_cannot_be_used_is_refused_with_its_reason() {
     let utf16: Vec<u8> = OLD.encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert!(refused(&utf16).contains("key 1 is not plain text"));
     assert!(refused(format!("{OLD}\n").repeat(9).as_bytes()).contains("has 9 keys"));
-    let missing = Keys::read(folder.path().join("missing")).unwrap_err();
+    let missing = Keys::read(dir.path().join("missing")).unwrap_err();
     assert!(missing.to_string().starts_with("cannot read the key file"));
 }
 
@@ -100,8 +100,8 @@ fn each_generated_key_is_new() {
 
 #[test]
 fn only_one_of_several_concurrent_calls_creates_a_key_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let (file, start) = (&folder.path().join("keys"), &std::sync::Barrier::new(4));
+    let dir = tempfile::tempdir().unwrap();
+    let (file, start) = (&dir.path().join("keys"), &std::sync::Barrier::new(4));
     let create = || {
         start.wait();
         Keys::create(file)
@@ -118,13 +118,13 @@ fn only_one_of_several_concurrent_calls_creates_a_key_file() {
         }
     }
     assert!(created == [Keys::read(file).unwrap().ring()]);
-    assert_eq!(folder.path().read_dir().unwrap().count(), 1);
+    assert_eq!(dir.path().read_dir().unwrap().count(), 1);
 }
 
 #[test]
 fn an_error_shows_a_path_but_not_a_key_in_its_place() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path().display();
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().display();
     let errors = |path: &str| {
         let error = Keys::read(path).unwrap_err();
         format!("{error} {error:?}")
@@ -140,13 +140,13 @@ fn an_error_shows_a_path_but_not_a_key_in_its_place() {
             assert!(!errors(&path).contains(&key[8..20]), "{path}");
         }
     }
-    assert!(!errors(&format!("{folder}/{OLD}")).contains(OLD));
+    assert!(!errors(&format!("{dir}/{OLD}")).contains(OLD));
     let error = Keys::create(base64).unwrap_err();
     assert!(!format!("{error} {error:?}").contains(&base64[8..20]));
     for path in [
         "missing.keys".into(),
         "/missing/secrets/biglock/production-cluster.keys".into(),
-        format!("{folder}/Missing/Secrets/Biglock/ProductionCluster.keys"),
+        format!("{dir}/Missing/Secrets/Biglock/ProductionCluster.keys"),
     ] {
         let error = Keys::read(&path).unwrap_err().to_string();
         assert!(error.contains(&path), "{error}");

@@ -1,6 +1,6 @@
 //! `biglock recover`: creates a single-node cluster from a surviving node's data directory.
 
-mod folder_copy;
+mod dir_copy;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use biglock::raft::ClusterId;
 use biglock::storage::write_access;
 use biglock::{Batch, DiskStorage, Members, NodeId, Outside, Storage, StorageError};
 
-use crate::new_folder::{self, NewFolder, NewTerms};
+use crate::new_dir::{self, NewDirectory, NewTerms};
 use crate::output::print_report;
 use crate::{errors, value_parsers};
-use folder_copy::Source;
+use dir_copy::Source;
 
 /// Create a new single-node cluster from a stopped node's data directory, after a majority of the
 /// nodes is permanently lost or damaged.
@@ -74,7 +74,7 @@ struct Found {
 pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let id = NodeId(args.id);
     let mut source = Source::open(&args.data)?;
-    let copy = NewFolder::begin(&args.into)?;
+    let copy = NewDirectory::begin(&args.into)?;
     let unreadable = source.copy(&copy, args.salvage)?;
     let found = make_single(copy.path(), id, args, unreadable)
         .map_err(|why| explain(why, copy.path(), args))
@@ -137,7 +137,7 @@ fn print_result(out: &mut dyn Write, found: Found, id: NodeId, into: &Path) -> i
          the cluster that has your data; `biglock recover --help` says how to choose. Keep the old \
          directories. Continue only if this directory is the one to use.\n\n\
          {} Give each added node a new ID, and never start another node of the old cluster.",
-        new_folder::next_steps(id, into)
+        new_dir::next_steps(id, into)
     )?;
     Ok(())
 }
@@ -186,19 +186,19 @@ fn explain(error: anyhow::Error, copy: &Path, args: &Args) -> anyhow::Error {
 /// Verifies the copied data directory, and appends a membership entry that makes node `id` the only
 /// member.
 fn make_single(
-    folder: &Path,
+    dir: &Path,
     id: NodeId,
     args: &Args,
     unreadable: Vec<PathBuf>,
 ) -> anyhow::Result<Found> {
     let outside = Outside::claim("main");
     let salvaged = if args.salvage {
-        disk_parts::salvage(folder, id)?
+        disk_parts::salvage(dir, id)?
     } else {
         None
     };
     // Opening the storage verifies the whole log.
-    let mut storage = DiskStorage::open_unfinished(folder, id)?;
+    let mut storage = DiskStorage::open_unfinished(dir, id)?;
     // Request the snapshot store before `load`, so that `load` leaves the snapshot on disk instead
     // of reading it into memory.
     let store = storage.snapshot_store();
@@ -214,7 +214,7 @@ fn make_single(
         "it contains no entry: try the other nodes' data directories, or a backup"
     );
     // Without its registered identity, even the only member may be unable to start or to campaign.
-    let original = disk_parts::registered_folder(&args.data, id);
+    let original = disk_parts::registered_dir(&args.data, id);
     // An unreadable sector can prevent a start even if it holds no data.
     let is_damaged = salvaged.is_some() || !unreadable.is_empty() || original.is_none();
     ensure!(
@@ -237,7 +237,7 @@ fn make_single(
         .context("the new data directory has no identity")?
         .folder;
     if let Some(notes) = disk_parts::read_command_notes(&args.data) {
-        save_notes(folder, &recovered_notes(&notes, original, copy, last.index))?;
+        save_notes(dir, &recovered_notes(&notes, original, copy, last.index))?;
     }
     let terms = (args.terms.above(), biglock::Clock::since_1970());
     let batch = only_member(&stored, registry.as_ref(), (id, copy), terms);
@@ -254,9 +254,9 @@ fn make_single(
 }
 
 /// Durably saves the notes with which a node detects a changed command type.
-fn save_notes(folder: &Path, notes: &[u8]) -> Result<(), StorageError> {
-    let path = folder.join(disk_parts::COMMAND_NOTES);
-    disk_parts::write_command_notes(folder, notes).map_err(|why| {
+fn save_notes(dir: &Path, notes: &[u8]) -> Result<(), StorageError> {
+    let path = dir.join(disk_parts::COMMAND_NOTES);
+    disk_parts::write_command_notes(dir, notes).map_err(|why| {
         let problem = format!("can't write {}: {why}", path.display());
         let remedy = write_access::remedy(why).unwrap_or("check the disk and its free space");
         StorageError::with_remedy(problem, remedy)
@@ -279,20 +279,20 @@ mod tests {
 
     #[test]
     fn the_only_member_is_recovered_if_an_unused_sector_was_unreadable() {
-        let (folder, id) = (tempfile::tempdir().unwrap(), NodeId(1));
+        let (dir, id) = (tempfile::tempdir().unwrap(), NodeId(1));
         {
             let outside = Outside::claim("test");
-            let mut storage = DiskStorage::create(&folder, id).unwrap();
+            let mut storage = DiskStorage::create(&dir, id).unwrap();
             let own = storage.identity(&outside).unwrap().unwrap().folder;
             let batch = only_member(&Stored::default(), None, (id, own), Default::default());
             storage.write(&outside, batch).unwrap();
         }
-        let data = format!("--data={}", folder.path().display());
+        let data = format!("--data={}", dir.path().display());
         let words = ["recover", "--id=1", "--salvage", "--into=unused", &data];
         let matches = Args::augment_args(clap::Command::new("recover")).get_matches_from(words);
         let args = Args::from_arg_matches(&matches).unwrap();
         // The directory stands in for its own intact copy.
-        let recover = |unreadable| make_single(folder.path(), id, &args, unreadable).map(drop);
+        let recover = |unreadable| make_single(dir.path(), id, &args, unreadable).map(drop);
         let why = recover(Vec::new()).unwrap_err().to_string();
         assert!(why.contains("the only member already"), "{why}");
         recover(vec!["biglock.writes".into()]).unwrap();

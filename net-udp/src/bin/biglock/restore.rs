@@ -10,7 +10,7 @@ use biglock::backup::{self, BackupInfo, RestoreOptions};
 use biglock::disk_parts::sync_with_ancestors;
 use biglock::{DiskStorage, NodeId};
 
-use crate::new_folder::{self, NewFolder, NewTerms};
+use crate::new_dir::{self, NewDirectory, NewTerms};
 use crate::output::print_line;
 use crate::progress::Progress;
 use crate::{errors, value_parsers};
@@ -75,7 +75,7 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let last = restore(input, id, into, args)
         .with_context(|| cannot("restore"))?
         .last;
-    let next_steps = new_folder::next_steps(id, into);
+    let next_steps = new_dir::next_steps(id, into);
     let report = format!(
         "restored to entry {} of {}\n{next_steps}",
         last.index, last.term
@@ -101,12 +101,12 @@ fn open(input: impl Read + IsTerminal + 'static, length: Option<u64>) -> anyhow:
 }
 
 fn restore(input: Input, id: NodeId, into: &Path, args: &Args) -> anyhow::Result<BackupInfo> {
-    let folder = NewFolder::begin(into)?;
+    let dir = NewDirectory::begin(into)?;
     let mut options = RestoreOptions::default();
     options.above_term = args.terms.above();
-    let mut storage = DiskStorage::open_unfinished(folder.path(), id)?;
+    let mut storage = DiskStorage::open_unfinished(dir.path(), id)?;
     let info = backup::restore_with(input, &mut storage, id, &options)?;
     drop(storage);
-    folder.complete()?;
+    dir.complete()?;
     Ok(info)
 }

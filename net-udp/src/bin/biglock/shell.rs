@@ -44,6 +44,6 @@ pub fn word(text: &str) -> String {
 /// flag.
 pub fn path(path: &Path) -> String {
     let text = path.to_string_lossy();
-    let folder = if text.starts_with('-') { "./" } else { "" };
-    word(&format!("{folder}{text}"))
+    let dir = if text.starts_with('-') { "./" } else { "" };
+    word(&format!("{dir}{text}"))
 }

@@ -1,4 +1,4 @@
-//! The client's table of node addresses. *Listed* addresses come from its configuration, and
+//! The client's table of node addresses. *Configured* addresses come from its configuration, and
 //! *learned* addresses from redirects and member lists.
 //!
 //! The node ID configured for an address is only an initial guess. An address is assigned to
@@ -31,7 +31,7 @@ pub(crate) struct Servers {
     /// Tests whether an address belongs to another machine. It is injected because it needs I/O.
     is_remote: fn(SocketAddr) -> bool,
     /// The configured addresses. Those configured without a node ID have a placeholder ID.
-    listed: Vec<(NodeId, NodeAddress)>,
+    configured: Vec<(NodeId, NodeAddress)>,
     /// The addresses learned from replies. They are tried after the configured addresses.
     learned: BTreeMap<NodeId, SocketAddr>,
     /// The node that last replied from each configured or learned address.
@@ -57,7 +57,7 @@ impl Servers {
     ) -> Servers {
         let mut servers = Servers {
             local,
-            listed: config.listed(),
+            configured: config.configured(),
             learned: BTreeMap::new(),
             answered: BTreeMap::new(),
             fallback: 0,
@@ -114,22 +114,24 @@ impl Servers {
         self.routes.values().any(|route| route.contains(address))
     }
 
-    pub(crate) fn is_listed(&self, address: SocketAddr) -> bool {
-        self.listed_ips().any(|ip| ip == address)
+    pub(crate) fn is_configured(&self, address: SocketAddr) -> bool {
+        self.configured_ips().any(|ip| ip == address)
     }
 
-    pub(crate) fn listed_ips(&self) -> impl Iterator<Item = SocketAddr> {
-        self.listed.iter().flat_map(|(_, at)| self.hosts.ips(at))
+    pub(crate) fn configured_ips(&self) -> impl Iterator<Item = SocketAddr> {
+        self.configured
+            .iter()
+            .flat_map(|(_, at)| self.hosts.ips(at))
     }
 
     /// How many nodes the configuration names. A host name stands for one node per address, but the
     /// IPv4 and the IPv6 addresses are assumed to belong to the same nodes.
-    pub(crate) fn listed_count(&self) -> usize {
+    pub(crate) fn configured_count(&self) -> usize {
         let count = |name: &NodeAddress| {
             let (v4, v6): (Vec<_>, Vec<_>) = self.hosts.ips(name).partition(SocketAddr::is_ipv4);
             v4.len().max(v6.len()).max(1)
         };
-        let names = BTreeSet::from_iter(self.listed.iter().map(|(_, name)| name));
+        let names = BTreeSet::from_iter(self.configured.iter().map(|(_, name)| name));
         names.into_iter().map(count).sum()
     }
 
@@ -140,11 +142,11 @@ impl Servers {
 
     /// Whether more than half of the configured servers have an address.
     pub(crate) fn has_most_addresses(&self) -> bool {
-        2 * self.unresolved() < self.listed_count()
+        2 * self.unresolved() < self.configured_count()
     }
 
     fn unresolved(&self) -> usize {
-        let names = self.listed.iter().map(|(_, name)| name);
+        let names = self.configured.iter().map(|(_, name)| name);
         names
             .filter(|name| self.hosts.ips(name).next().is_none())
             .count()
@@ -154,7 +156,7 @@ impl Servers {
     /// client's cluster. Such an address is known only second-hand, and may be unreachable from the
     /// client, for example behind a firewall.
     pub(crate) fn is_unproven(&self, address: SocketAddr) -> bool {
-        !self.is_identified(address) && !self.is_listed(address)
+        !self.is_identified(address) && !self.is_configured(address)
     }
 
     /// Whether a node of the client's cluster has replied from `address`.
@@ -165,10 +167,12 @@ impl Servers {
     /// The configured addresses from which no node of the client's cluster has replied yet. They
     /// are in the order in which a search tries them: by node ID, and then those without an ID.
     pub(crate) fn unidentified(&self) -> Vec<SocketAddr> {
-        let mut listed = Vec::from_iter(&self.listed);
-        listed.sort_by_key(|(id, _)| *id);
+        let mut configured = Vec::from_iter(&self.configured);
+        configured.sort_by_key(|(id, _)| *id);
         let mut seen = BTreeSet::new();
-        let ips = listed.into_iter().flat_map(|(_, at)| self.hosts.ips(at));
+        let ips = configured
+            .into_iter()
+            .flat_map(|(_, at)| self.hosts.ips(at));
         ips.filter(|at| !self.is_identified(*at) && seen.insert(*at))
             .collect()
     }
@@ -176,9 +180,9 @@ impl Servers {
     /// Returns the next configured address in round-robin order, to try when a learned one is
     /// silent.
     pub(crate) fn next_fallback(&mut self) -> Option<SocketAddr> {
-        let listed = Vec::from_iter(self.listed_ips());
-        self.fallback = (self.fallback + 1).checked_rem(listed.len())?;
-        Some(listed[self.fallback])
+        let configured = Vec::from_iter(self.configured_ips());
+        self.fallback = (self.fallback + 1).checked_rem(configured.len())?;
+        Some(configured[self.fallback])
     }
 
     /// Stores the IP addresses that a lookup has found.
@@ -278,7 +282,7 @@ impl Servers {
 
     fn rebuild_routes(&mut self) {
         let mut guesses = Vec::new();
-        for (id, address) in &self.listed {
+        for (id, address) in &self.configured {
             guesses.extend(self.hosts.ips(address).map(|ip| (*id, ip)));
         }
         guesses.extend(self.learned.iter().map(|(id, ip)| (*id, *ip)));

@@ -27,7 +27,7 @@ pub(super) struct Choice {
 impl Choice {
     /// Returns `None` if the client has its cluster, or has only one server.
     pub(super) fn begin(now: Time, until: Time, client: &ClientState) -> Option<Choice> {
-        (!client.binding.is_settled() && client.servers.listed_count() > 1).then(|| Choice {
+        (!client.binding.is_settled() && client.servers.configured_count() > 1).then(|| Choice {
             poll: ClusterPoll::new(now, until),
             held: BTreeMap::new(),
             has_deferred: false,
@@ -67,7 +67,7 @@ impl Exchange<'_> {
             // A multihomed server may reply from an address that the client does not know. A node
             // that the client has only been redirected to has no vote.
             let (servers, source) = (&self.client.servers, sender.1);
-            if servers.is_listed(source) || !servers.contains(source) {
+            if servers.is_configured(source) || !servers.contains(source) {
                 choice.poll.on_answer(now, sender, tag);
             }
             if reply.xid as u32 != self.client.number {

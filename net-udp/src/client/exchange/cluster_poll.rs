@@ -84,7 +84,7 @@ impl ClusterPoll {
             self.closed.clear();
             self.asked.clone_from(&self.answered);
         }
-        let unasked = servers.listed_ips().filter(|at| self.asked.insert(*at));
+        let unasked = servers.configured_ips().filter(|at| self.asked.insert(*at));
         unasked.collect()
     }
 
@@ -110,12 +110,12 @@ impl ClusterPoll {
         now: Time,
         servers: &Servers,
     ) -> Option<Result<ClusterTag, ClientError>> {
-        let has_majority = |nodes: &BTreeMap<_, _>| 2 * nodes.len() > servers.listed_count();
+        let has_majority = |nodes: &BTreeMap<_, _>| 2 * nodes.len() > servers.configured_count();
         if let Some((tag, _)) = self.votes.iter().rfind(|(_, nodes)| has_majority(nodes)) {
             return Some(Ok(*tag));
         }
         let is_done = |at| self.answered.contains(&at) || self.closed.contains(&at);
-        let is_complete = servers.has_all_addresses() && servers.listed_ips().all(is_done);
+        let is_complete = servers.has_all_addresses() && servers.configured_ips().all(is_done);
         if self.votes.is_empty() || (now < self.end && !is_complete) {
             return None;
         }

@@ -180,7 +180,7 @@ impl ClientState {
             reassembler: Reassembler::new(MAX_INCOMPLETE, for_transfers.u32(..)),
             upload: Upload::new(&config, for_transfers),
             receive_buffer,
-            buffer: vec![0; config.room(config.max_datagram)],
+            buffer: vec![0; config.capacity(config.max_datagram)],
             outbox: Outbox::new(config.cluster),
             config,
         }
@@ -219,7 +219,7 @@ impl ClientState {
         let datagram = encode_request(&mut self.buffer, self.config.cluster, &request);
         // Fragment any request above the safe datagram size, even if `max_datagram` allows more.
         // The network may drop larger datagrams, and only fragments have acks that reveal this.
-        let safe = self.config.room(SAFE_DATAGRAM);
+        let safe = self.config.capacity(SAFE_DATAGRAM);
         let is_long = datagram.as_ref().is_none_or(|bytes| bytes.len() > safe);
         Request {
             datagram,

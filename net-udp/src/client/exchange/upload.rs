@@ -28,8 +28,8 @@ impl Upload {
     pub(crate) fn new(config: &ClientConfig, random: Rng) -> Upload {
         Upload {
             senders: SenderFactory {
-                max_datagram: config.room(config.max_datagram),
-                safe_datagram: config.room(SAFE_DATAGRAM),
+                max_datagram: config.capacity(config.max_datagram),
+                safe_datagram: config.capacity(SAFE_DATAGRAM),
                 has_offload: config.offload,
                 random,
             },

@@ -102,7 +102,7 @@ fn open_socket(config: &ClientConfig) -> io::Result<(Socket, SocketAddr)> {
         |(socket, _): &(Socket, _)| matches!(SockRef::from(&socket.udp).only_v6(), Ok(false));
     let is_ipv6 = |(_, at): &(_, NodeAddress)| at.ip().is_some_and(|ip| ip.is_ipv6());
     let ipv6 = bind(any_address(false));
-    if ipv6.as_ref().is_ok_and(has_both) || config.listed().iter().any(is_ipv6) {
+    if ipv6.as_ref().is_ok_and(has_both) || config.configured().iter().any(is_ipv6) {
         ipv6
     } else {
         bind(any_address(true))

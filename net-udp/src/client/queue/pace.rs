@@ -28,7 +28,7 @@ const MAX_GAP: Duration = Duration::from_millis(10);
 const DISTANT: Duration = Duration::from_millis(5);
 
 /// The bytes of calls or results that fit into one datagram, besides its headers and its MAC.
-const DATAGRAM_ROOM: usize = SAFE_DATAGRAM - 128;
+const DATAGRAM_CAPACITY: usize = SAFE_DATAGRAM - 128;
 
 /// The size of a batch until the first reply shows the latency and the size of the results.
 const FIRST_BATCH_CALLS: usize = 4;
@@ -90,7 +90,7 @@ impl Pace {
             Some((_, latency)) if latency < DISTANT => return self.batch_limit,
             Some(_) => {}
         }
-        let in_datagram = DATAGRAM_ROOM / call_size.max(self.result_size);
+        let in_datagram = DATAGRAM_CAPACITY / call_size.max(self.result_size);
         let per_lane = calls.min(self.window).div_ceil(MAX_LANES_PER_LINE);
         self.batch_limit.min(in_datagram.max(per_lane))
     }

@@ -39,13 +39,13 @@ fn addresses_in_the_log_precede_configured_ones_which_precede_source_addresses()
     assert_eq!(addresses.members(), &members);
 }
 
-/// The founders 1 to 3, of which node 2 has moved to this port unless it is 0.
-fn founders(port: u16) -> Members {
-    let founders = Members::voting([1, 2, 3].map(NodeId));
+/// The initial members 1 to 3, of which node 2 has moved to this port unless it is 0.
+fn initial_members(port: u16) -> Members {
+    let initial_members = Members::voting([1, 2, 3].map(NodeId));
     let (id, address) = (NodeId(2), at(port).to_string());
     match port {
-        0 => founders,
-        _ => founders.with_address(id, &address).unwrap(),
+        0 => initial_members,
+        _ => initial_members.with_address(id, &address).unwrap(),
     }
 }
 
@@ -62,10 +62,10 @@ fn tried(addresses: &mut Addresses, messages: u32) -> Vec<SocketAddr> {
 fn a_node_that_moves_is_reached_at_both_addresses() {
     let two = NodeId(2);
     let mut addresses = Addresses::new(NodeId(1), BTreeMap::from([(two, at(2))]), BTreeMap::new());
-    addresses.set_members(&founders(0));
+    addresses.set_members(&initial_members(0));
     addresses.received_from(two, at(2));
     assert_eq!(tried(&mut addresses, 1000), [at(2)]);
-    addresses.set_members(&founders(20));
+    addresses.set_members(&initial_members(20));
     assert_eq!(addresses.listed(two), Some(at(20)));
     assert_eq!(addresses.unused_in_log(two), Some(at(20)));
     for _ in 0..10 {
@@ -81,7 +81,7 @@ fn a_node_that_moves_is_reached_at_both_addresses() {
     assert_eq!(tried(&mut addresses, 4 * MAX_UNANSWERED), [at(20)]);
     assert!(addresses.is_retired(two, at(2)) && !addresses.is_retired(two, at(20)));
     // It moves once more.
-    addresses.set_members(&founders(21));
+    addresses.set_members(&initial_members(21));
     assert_eq!(tried(&mut addresses, 1), [at(20)]);
     let all = tried(&mut addresses, 4 * MAX_UNANSWERED);
     assert_eq!(all, [at(20), at(21), at(2), at(20)]);
@@ -92,7 +92,7 @@ fn a_node_that_moves_is_reached_at_both_addresses() {
 fn the_address_from_which_a_node_sends_is_used() {
     let two = NodeId(2);
     let mut addresses = Addresses::new(NodeId(1), BTreeMap::from([(two, at(2))]), BTreeMap::new());
-    addresses.set_members(&founders(20));
+    addresses.set_members(&initial_members(20));
     assert_eq!(
         tried(&mut addresses, 1),
         [at(20)],
@@ -105,7 +105,7 @@ fn the_address_from_which_a_node_sends_is_used() {
     assert_eq!(tried(&mut addresses, MAX_UNANSWERED), [at(2)]);
     // A successor under the same number is at the address with which it was added.
     addresses.set_members(&Members::voting([1, 3].map(NodeId)));
-    addresses.set_members(&founders(22));
+    addresses.set_members(&initial_members(22));
     assert_eq!(tried(&mut addresses, 1), [at(22)]);
 }
 
@@ -113,7 +113,7 @@ fn the_address_from_which_a_node_sends_is_used() {
 fn a_configured_address_is_retired_only_while_the_member_answers_at_the_logged_one() {
     let two = NodeId(2);
     let mut addresses = Addresses::new(NodeId(1), [(two, at(2))].into(), BTreeMap::new());
-    addresses.set_members(&founders(20));
+    addresses.set_members(&initial_members(20));
     addresses.received_from(two, at(20));
     addresses.received_from(two, at(2));
     assert_eq!(tried(&mut addresses, MAX_UNANSWERED), [at(20)]);
@@ -126,8 +126,8 @@ fn a_configured_address_is_retired_only_while_the_member_answers_at_the_logged_o
 fn a_former_address_is_used_again_if_the_logged_name_resolves_to_it() {
     let (two, name) = (NodeId(2), "node:1".parse::<NodeAddress>().unwrap());
     let mut addresses = Addresses::new(NodeId(1), [(two, at(2))].into(), BTreeMap::new());
-    addresses.set_members(&founders(0));
-    addresses.set_members(&founders(0).with_address(two, "node:1").unwrap());
+    addresses.set_members(&initial_members(0));
+    addresses.set_members(&initial_members(0).with_address(two, "node:1").unwrap());
     addresses.set_host(&name, &[at(20)]);
     addresses.received_from(two, at(20));
     assert!(addresses.is_retired(two, at(2)));
@@ -155,7 +155,7 @@ fn an_address_that_cannot_be_valid_is_refused() {
         BTreeMap::from([(NodeId(2), at(2))]),
         BTreeMap::new(),
     );
-    addresses.set_members(&founders(20));
+    addresses.set_members(&initial_members(20));
     let check = |id, address: &str| addresses.check(NodeId(id), address, at(1));
     for (id, address) in [
         (4, "127.0.0.1:4"),
@@ -183,7 +183,7 @@ fn a_refused_swap_names_a_detour_that_is_accepted() {
     let (two, three) = (NodeId(2), NodeId(3));
     let peers = BTreeMap::from([(two, at(2)), (three, at(3))]);
     let mut addresses = Addresses::new(NodeId(1), peers, BTreeMap::new());
-    let mut members = founders(0);
+    let mut members = initial_members(0);
     addresses.set_members(&members);
     let refusal = |id| addresses.check(id, "127.0.0.1:2", at(1)).unwrap_err();
     assert!(refusal(three).ends_with("first move node 2 to an unused address"));
@@ -235,7 +235,7 @@ fn this_node_is_known_by_its_listed_address() {
         addresses.set_host(&name, found);
         assert_eq!(addresses.own(Some(inner)), Some(expected));
     }
-    addresses.set_members(&founders(20));
+    addresses.set_members(&initial_members(20));
     assert_eq!(addresses.own(Some(at(2))), Some(at(20)));
 }
 
@@ -245,9 +245,9 @@ fn a_reply_is_unlisted_only_if_the_log_has_another_address() {
     let configured = BTreeMap::from([(NodeId(2), at(2))]);
     let mut addresses = Addresses::new(NodeId(1), configured, BTreeMap::new());
     let unlisted = |it: &Addresses| [2, 20, 99].map(|port| it.is_unlisted(NodeId(2), at(port)));
-    addresses.set_members(&founders(0));
+    addresses.set_members(&initial_members(0));
     assert_eq!(unlisted(&addresses), [false; 3]);
-    addresses.set_members(&founders(20));
+    addresses.set_members(&initial_members(20));
     assert_eq!(unlisted(&addresses), [true, false, true]);
     addresses.received_from(NodeId(2), at(20));
     assert_eq!(unlisted(&addresses), [true, false, false]);

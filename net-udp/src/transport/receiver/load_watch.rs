@@ -68,14 +68,14 @@ mod tests {
 
     /// Each phase has its seconds, the requests that are served in each, and those that wait.
     fn warnings(phases: &[(usize, usize, usize)]) -> Vec<u64> {
-        let turns = phases
+        let iterations = phases
             .iter()
             .flat_map(|&(seconds, rate, waiting)| vec![(rate / 10, waiting); 10 * seconds]);
         let mut watch = LoadWatch::default();
-        let record = |((served, waiting), turn): (_, u64)| {
-            watch.record(Time::from_millis(100 * turn), served, waiting)
+        let record = |((served, waiting), iteration): (_, u64)| {
+            watch.record(Time::from_millis(100 * iteration), served, waiting)
         };
-        turns.zip(0..).filter_map(record).collect()
+        iterations.zip(0..).filter_map(record).collect()
     }
 
     #[test]

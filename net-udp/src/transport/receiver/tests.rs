@@ -1,4 +1,4 @@
-//! The turns of a receiver on a socket whose datagrams the test provides.
+//! The iterations of a receiver on a socket whose datagrams the test provides.
 
 mod mixed_sizes;
 mod moved_members;
@@ -209,7 +209,7 @@ fn entry_after(index: u64, commit: u64) -> Vec<u8> {
 fn receive_all(datagrams: Vec<Vec<u8>>) -> (Vec<usize>, usize) {
     let (fake, _, mut receiver) = start(datagrams);
     while !fake.0.lock().unwrap().arrived.is_empty() {
-        assert!(receiver.turn(&mut Outside::caller()));
+        assert!(receiver.run_once(&mut Outside::caller()));
     }
     let records = fake.0.lock().unwrap();
     (records.sections.clone(), records.failed_reads)
@@ -238,7 +238,7 @@ fn every_datagram_ends_the_thread_after_a_stop() {
     for datagram in cut.chain([entry_after(5, 4)]) {
         let (fake, transport, mut receiver) = start(vec![datagram]);
         transport.stop(&Outside::caller());
-        assert!(!receiver.turn(&mut Outside::caller()));
+        assert!(!receiver.run_once(&mut Outside::caller()));
         assert!(fake.0.lock().unwrap().sections.is_empty());
     }
 }
@@ -248,7 +248,7 @@ fn only_a_valid_message_gives_the_addresses_of_the_reply() {
     let valid = datagram(Body::TimeoutNow);
     for length in 0..=valid.len() {
         let (fake, transport, mut receiver) = start(vec![valid[..length].to_vec()]);
-        assert!(receiver.turn(&mut Outside::caller()));
+        assert!(receiver.run_once(&mut Outside::caller()));
         transport.send(&Outside::caller(), &[message(1, 2, Body::TimeoutNow)]);
         let expected = (length == valid.len()).then_some((peer(), Some(OWN)));
         assert_eq!(fake.0.lock().unwrap().sent, Vec::from_iter(expected));
@@ -281,19 +281,19 @@ impl Pair {
             transport,
         };
         for _ in 0..2 {
-            pair.turn_with(&[Vec::new()]);
+            pair.run_once_with(&[Vec::new()]);
             pair.take_sent();
         }
         pair
     }
 
-    /// One turn, in which these datagrams of the peer arrive as one batch.
-    fn turn_with(&mut self, datagrams: &[Vec<u8>]) {
-        self.turn_altered(datagrams, |_| {});
+    /// One iteration, in which these datagrams of the peer arrive as one batch.
+    fn run_once_with(&mut self, datagrams: &[Vec<u8>]) {
+        self.run_once_altered(datagrams, |_| {});
     }
 
-    /// Like `turn_with`, but the network alters the datagrams.
-    fn turn_altered(&mut self, datagrams: &[Vec<u8>], alter: impl FnOnce(&mut [Vec<u8>])) {
+    /// Like `run_once_with`, but the network alters the datagrams.
+    fn run_once_altered(&mut self, datagrams: &[Vec<u8>], alter: impl FnOnce(&mut [Vec<u8>])) {
         let mut datagrams = datagrams.to_vec();
         if let Some(keys) = &self.keys {
             for datagram in &mut datagrams {
@@ -306,7 +306,7 @@ impl Pair {
         records.stride = Some(datagrams[0].len());
         records.arrived.push_back(datagrams.concat());
         drop(records);
-        assert!(self.receiver.turn(&mut Outside::caller()));
+        assert!(self.receiver.run_once(&mut Outside::caller()));
     }
 
     /// The content of the datagrams for the peer.
@@ -334,7 +334,7 @@ fn encoded(part: &Part<'_>, from: u64, to: u64) -> Vec<u8> {
 
 /// With keys, the receiver lengthens a handshake, which must not overwrite the next datagram.
 #[test]
-fn one_turn_handles_all_datagrams_of_a_batch() {
+fn one_iteration_handles_all_datagrams_of_a_batch() {
     let (number, length) = (1, codec::STATUS_DATAGRAM as u32);
     let handshake = encoded(&Part::Greeting { number, length }, 2, 1);
     let short = datagram(Body::TimeoutNow);
@@ -349,7 +349,7 @@ fn one_turn_handles_all_datagrams_of_a_batch() {
         for has_keys in [false, true] {
             let (mut pair, mut batch) = (Pair::new(has_keys), vec![first.clone(); count]);
             batch.push(short.clone());
-            pair.turn_with(&batch);
+            pair.run_once_with(&batch);
             let delivered = pair.fake.0.lock().unwrap().sections.iter().sum();
             assert_eq!((delivered, pair.take_sent().len()), (messages + 1, replies));
         }
@@ -374,11 +374,12 @@ fn a_batch_loses_only_its_refused_fragments_and_they_are_counted() {
     let keys = |first, second| Some(Keys::new([first, second]).unwrap());
     let other = "fedcba9876543210fedcba9876543210";
     let mut pair = Pair::with_keys(keys(other, KEY), keys(KEY, other));
-    let piece =
+    let datagram_of =
         |transfer, index| encoded(&Part::Piece(fragment(transfer, index, &[7; 1000])), 2, 1);
     // A late fragment of an earlier transfer must not pass for number 6.
-    let batch = Vec::from_iter((0..8).map(|index| piece(if index == 6 { 1 } else { 2 }, index)));
-    pair.turn_altered(&batch, |batch| {
+    let batch =
+        Vec::from_iter((0..8).map(|index| datagram_of(if index == 6 { 1 } else { 2 }, index)));
+    pair.run_once_altered(&batch, |batch| {
         batch[2][500] ^= 1;
         batch[4] = batch[3].clone();
     });
@@ -396,8 +397,8 @@ fn a_batch_loses_only_its_refused_fragments_and_they_are_counted() {
 #[test]
 fn the_same_datagrams_leave_whether_or_not_batches_are_refused() {
     let bytes = |index| vec![index as u8; 1000];
-    let piece = |index| encoded(&Part::Piece(fragment(1, index, &bytes(index))), 1, 2);
-    let expected = Vec::from_iter((0..100).map(piece));
+    let datagram_of = |index| encoded(&Part::Piece(fragment(1, index, &bytes(index))), 1, 2);
+    let expected = Vec::from_iter((0..100).map(datagram_of));
     let run = |first| {
         let parts = (first..first + 50).map(|index| bytes(index).into());
         let fragment = fragment(1, first, parts.collect());

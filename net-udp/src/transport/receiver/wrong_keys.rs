@@ -74,13 +74,13 @@ impl WrongKeys {
         }
         // Reserve half of the table for nodes. Otherwise clients with wrong keys could fill it, and
         // a node with a wrong key would get no warning.
-        let has_room = self.logged.len() + 2 <= MAX_ADDRESSES * (1 + usize::from(is_node));
-        if has_room {
+        let has_capacity = self.logged.len() + 2 <= MAX_ADDRESSES * (1 + usize::from(is_node));
+        if has_capacity {
             // A client is recorded by IP only (`sender`). Also record the IP and port (`from`), to
             // avoid a second warning if the sender later turns out to be a node.
             self.logged.extend([(sender, now), (from, now)]);
         }
-        has_room
+        has_capacity
     }
 }
 

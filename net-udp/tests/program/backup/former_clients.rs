@@ -68,13 +68,13 @@ fn check_new_cluster(mut cluster: Cluster, mut former: Vec<KvClient>) {
 #[test]
 fn a_restored_cluster_is_another_cluster() {
     let mut cluster = Cluster::start(1);
-    let path = |name: &str| cluster.folder.path().join(name).display().to_string();
-    let (file, folder) = (path("backup"), path("1"));
+    let path = |name: &str| cluster.dir.path().join(name).display().to_string();
+    let (file, dir) = (path("backup"), path("1"));
     let mut former = clients(&cluster, SHORT);
     cluster.run(&["backup", &file]).succeeded();
     former.extend(clients(&cluster, SHORT));
     cluster.nodes.clear();
-    fs::remove_dir_all(&folder).expect("a folder");
+    fs::remove_dir_all(&dir).expect("a directory");
 
     let restore = |term| {
         run(&[
@@ -82,7 +82,7 @@ fn a_restored_cluster_is_another_cluster() {
             &file,
             "--id=1",
             "--into",
-            &folder,
+            &dir,
             "--above-term",
             term,
         ])
@@ -95,8 +95,8 @@ fn a_restored_cluster_is_another_cluster() {
 #[test]
 fn a_recovered_cluster_is_another_cluster() {
     let mut cluster = Cluster::start(3);
-    let path = |name: &str| cluster.folder.path().join(name).display().to_string();
-    let (old, folder) = (path("old"), path("1"));
+    let path = |name: &str| cluster.dir.path().join(name).display().to_string();
+    let (old, dir) = (path("old"), path("1"));
     // A new cluster serves clients a moment before it has an identity that they could bind to.
     registered(&cluster, 3);
     let mut former = clients(&cluster, SHORT);
@@ -106,10 +106,10 @@ fn a_recovered_cluster_is_another_cluster() {
     drop(cluster.nodes.remove(0));
     former.extend(clients(&cluster, SHORT));
     cluster.nodes.clear();
-    fs::rename(&folder, &old).expect("a folder");
-    fs::remove_dir_all(cluster.folder.path().join("2")).expect("a folder");
+    fs::rename(&dir, &old).expect("a directory");
+    fs::remove_dir_all(cluster.dir.path().join("2")).expect("a directory");
 
-    let into = format!("--into={folder}");
+    let into = format!("--into={dir}");
     run(&[
         "recover",
         "--id=1",

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, PATIENT};
 use crate::process::{run, status, until};
 
 fn newest_file(data: &Path, prefix: &str) -> PathBuf {
-    let entries = fs::read_dir(data).expect("a folder");
+    let entries = fs::read_dir(data).expect("a directory");
     let names = entries.map(|entry| entry.expect("an entry").file_name());
     let names = names.filter(|name| name.to_string_lossy().starts_with(prefix));
     data.join(names.max().expect("a file"))

@@ -30,16 +30,16 @@ fn main() -> Result<(), BoxError> {
     }
     if runs("size") {
         restarts(tempfile::tempdir()?.path(), 10)?;
-        let folder = tempfile::tempdir()?;
-        restarts(folder.path(), 1024)?;
-        catch_up(folder.path())?;
+        let dir = tempfile::tempdir()?;
+        restarts(dir.path(), 1024)?;
+        catch_up(dir.path())?;
     }
     Ok(())
 }
 
-/// Starts a single-node cluster in `folder`, with the same directory layout as the `notes` binary.
-fn start(folder: &Path, state: impl StateMachine + 'static) -> Result<Node, BoxError> {
-    let log = folder.join("log");
+/// Starts a single-node cluster in `dir`, with the same directory layout as the `notes` binary.
+fn start(dir: &Path, state: impl StateMachine + 'static) -> Result<Node, BoxError> {
+    let log = dir.join("log");
     if !log.exists() {
         DiskStorage::create(&log, 1)?;
     }
@@ -48,8 +48,8 @@ fn start(folder: &Path, state: impl StateMachine + 'static) -> Result<Node, BoxE
     Ok(Node::start(Config::new(1, [1]), storage, transport, state)?)
 }
 
-fn open(folder: &Path) -> Result<Notes, BoxError> {
-    Ok(Notes::open(&folder.join("notes.sqlite"))?)
+fn open(dir: &Path) -> Result<Notes, BoxError> {
+    Ok(Notes::open(&dir.join("notes.sqlite"))?)
 }
 
 /// Adds notes of `length` bytes until `more(count)` returns false, where `count` is the number of
@@ -94,8 +94,8 @@ fn rate<M: StateMachine + 'static>(
 ) -> Result<f64, BoxError> {
     let mut rates = Vec::new();
     for _ in 0..5 {
-        let folder = tempfile::tempdir()?;
-        let node = start(folder.path(), state(folder.path())?)?;
+        let dir = tempfile::tempdir()?;
+        let node = start(dir.path(), state(dir.path())?)?;
         node.wait_for_leader(TIMEOUT)?;
         let began = Instant::now();
         let count = add(&node, 100, |_| began.elapsed().as_secs() < 1)?;
@@ -106,16 +106,16 @@ fn rate<M: StateMachine + 'static>(
 }
 
 fn throughput() -> Result<(), BoxError> {
-    let baseline = rate(|folder| {
-        drop(open(folder)?);
-        let database = Connection::open(folder.join("notes.sqlite"))?;
+    let baseline = rate(|dir| {
+        drop(open(dir)?);
+        let database = Connection::open(dir.join("notes.sqlite"))?;
         database.pragma_update(None, "synchronous", "FULL")?;
         Ok(OneByOne(database))
     })?;
     println!("a synced transaction per command: {baseline:.0} commands/s");
     for (kind, synchronous) in [("a synced", "FULL"), ("an unsynced", "NORMAL")] {
-        let rate = rate(|folder| {
-            let notes = open(folder)?;
+        let rate = rate(|dir| {
+            let notes = open(dir)?;
             notes.set("synchronous", synchronous)?;
             Ok(notes)
         })?;
@@ -127,8 +127,8 @@ fn throughput() -> Result<(), BoxError> {
 
 /// Fills a node with `mebibytes` MiB of notes. Then measures its restart time, both before and
 /// after taking a snapshot.
-fn restarts(folder: &Path, mebibytes: usize) -> Result<(), BoxError> {
-    let mut node = start(folder, open(folder)?)?;
+fn restarts(dir: &Path, mebibytes: usize) -> Result<(), BoxError> {
+    let mut node = start(dir, open(dir)?)?;
     add(&node, LARGE_NOTE, |count| {
         count * LARGE_NOTE < mebibytes * MIB
     })?;
@@ -137,7 +137,7 @@ fn restarts(folder: &Path, mebibytes: usize) -> Result<(), BoxError> {
         for _ in 0..5 {
             drop(node);
             let began = Instant::now();
-            node = start(folder, open(folder)?)?;
+            node = start(dir, open(dir)?)?;
             let started = began.elapsed();
             node.wait_for_leader(TIMEOUT)?;
             node.read_barrier()?;
@@ -155,11 +155,11 @@ fn restarts(folder: &Path, mebibytes: usize) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Measures how long a new, empty node takes to catch up with the node whose data is in `folder`.
+/// Measures how long a new, empty node takes to catch up with the node whose data is in `dir`.
 /// Each node runs in its own process, so that its peak memory can be measured too.
-fn catch_up(folder: &Path) -> Result<(), BoxError> {
+fn catch_up(dir: &Path) -> Result<(), BoxError> {
     let (nodes, empty) = (free_addresses(2), tempfile::tempdir()?);
-    let leader = Process::start("node", &nodes[..1], 1, folder, 64 * MIB);
+    let leader = Process::start("node", &nodes[..1], 1, dir, 64 * MIB);
     let learner = Process::start("join", &nodes, 2, empty.path(), 64 * MIB);
     let (began, client) = (Instant::now(), client(&nodes, [1]));
     let (id, address) = (NodeId(2), nodes[1].to_string());

@@ -14,9 +14,9 @@ use notes::{Notes, Reader};
 const CLUSTER: u64 = 1;
 
 const USAGE: &str = "usage: notes keygen FILE            create the cluster's key file, once
-       notes init ID FOLDER         create a node's directory, once
-       notes node NODES ID FOLDER   run a node
-       notes join NODES ID FOLDER   run a node that waits to be added
+       notes init ID DIRECTORY         create a node's directory, once
+       notes node NODES ID DIRECTORY   run a node
+       notes join NODES ID DIRECTORY   run a node that waits to be added
        notes add NODES TEXT         add a note, and print its number
        notes get NODES NUMBER       print a note
        notes count NODES            print the number of notes
@@ -42,9 +42,9 @@ fn run(arguments: &[&str]) -> Result<(), BoxError> {
         Keys::create(file)?;
         return Ok(());
     }
-    if let ["init", id, folder] = arguments {
+    if let ["init", id, dir] = arguments {
         let id: u64 = id.parse().map_err(|_| USAGE)?;
-        DiskStorage::create(Path::new(folder).join("log"), id)?;
+        DiskStorage::create(Path::new(dir).join("log"), id)?;
         return Ok(());
     }
     let [verb, nodes, rest @ ..] = arguments else {
@@ -59,13 +59,13 @@ fn run(arguments: &[&str]) -> Result<(), BoxError> {
     config.keys = Some(keys()?);
     let client = || Client::connect(config);
     let answer = match (*verb, rest) {
-        ("node" | "join", [id, folder]) => {
+        ("node" | "join", [id, dir]) => {
             let id: u64 = id.parse().map_err(|_| USAGE)?;
             let config = match *verb {
                 "node" => Config::new(id, 1..=addresses.len() as u64),
                 _ => Config::joining(id),
             };
-            return serve(config, addresses, Path::new(folder));
+            return serve(config, addresses, Path::new(dir));
         }
         // The client retries until it gets a reply or times out. Its session deduplicates the
         // retries, so the note is added at most once.
@@ -83,7 +83,7 @@ fn keys() -> Result<Keys, BoxError> {
 }
 
 /// Runs a node until it fails.
-fn serve(mut config: Config, addresses: Addresses, folder: &Path) -> Result<(), BoxError> {
+fn serve(mut config: Config, addresses: Addresses, dir: &Path) -> Result<(), BoxError> {
     if let Ok(bytes) = std::env::var("SNAPSHOT_AFTER_BYTES") {
         config.snapshot_after_bytes = bytes.parse().map_err(|_| USAGE)?;
     }
@@ -91,8 +91,8 @@ fn serve(mut config: Config, addresses: Addresses, folder: &Path) -> Result<(), 
     let own = *addresses.get(&id).ok_or("NODES has no address for ID")?;
     // Open the storage first. It locks its directory and refuses an empty one, so a second process
     // or a missing volume fails here, before the database is touched.
-    let storage = DiskStorage::open(folder.join("log"), id)?;
-    let database = folder.join("notes.sqlite");
+    let storage = DiskStorage::open(dir.join("log"), id)?;
+    let database = dir.join("notes.sqlite");
     let notes = Notes::open(&database)?;
     let reader = Mutex::new(Reader::open(&database)?);
     let mut udp = UdpConfig::new(id, CLUSTER, own);

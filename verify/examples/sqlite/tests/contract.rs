@@ -8,8 +8,8 @@ use notes::Notes;
 
 #[test]
 fn the_notes_follow_the_rules_for_a_state_on_disk() {
-    let folder = tempfile::tempdir().unwrap();
-    let open = |folder: &Path| Ok(Notes::open(&folder.join("notes.sqlite"))?);
+    let dir = tempfile::tempdir().unwrap();
+    let open = |dir: &Path| Ok(Notes::open(&dir.join("notes.sqlite"))?);
     let note = |number| format!("note {number}");
-    check_state_on_disk(folder.path(), open, note, Notes::snapshot).unwrap();
+    check_state_on_disk(dir.path(), open, note, Notes::snapshot).unwrap();
 }

@@ -20,8 +20,8 @@ fn start(log: &Path, notes: Notes) -> Result<Node, StartError> {
 
 #[test]
 fn a_full_database_stops_the_node_and_a_restart_continues() {
-    let folder = tempfile::tempdir().unwrap();
-    let (log, database) = (folder.path().join("log"), folder.path().join("notes"));
+    let dir = tempfile::tempdir().unwrap();
+    let (log, database) = (dir.path().join("log"), dir.path().join("notes"));
     let notes = Notes::open(&database).unwrap();
     notes.set("max_page_count", "5").unwrap();
     let node = start(&log, notes).unwrap();
@@ -39,8 +39,8 @@ fn a_full_database_stops_the_node_and_a_restart_continues() {
 
 #[test]
 fn a_database_without_its_log_is_refused_and_a_log_without_its_database_rebuilds_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = |name| folder.path().join(name);
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name| dir.path().join(name);
     let node = start(&path("log"), Notes::open(&path("notes")).unwrap()).unwrap();
     node.propose("in the snapshot").unwrap().wait().unwrap();
     node.snapshot().unwrap();

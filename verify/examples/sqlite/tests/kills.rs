@@ -17,10 +17,10 @@ const CLIENTS: usize = 8;
 fn killing_nodes_neither_loses_nor_duplicates_notes() {
     let kills = std::env::var("KILLS").map_or(6, |kills| kills.parse().unwrap());
     let (temporary, nodes) = (tempfile::tempdir().unwrap(), free_addresses(3));
-    let folder = |id: usize| temporary.path().join(id.to_string());
+    let dir = |id: usize| temporary.path().join(id.to_string());
     // Take a snapshot after only 4 KiB of log, so that nodes often take, send and restore
     // snapshots.
-    let start = |id| Some(Process::start("node", &nodes, id, &folder(id), 4096));
+    let start = |id| Some(Process::start("node", &nodes, id, &dir(id), 4096));
     let mut processes = [1, 2, 3].map(start);
 
     // Each client signals on this channel after every reply. Dropping the receiver stops the
@@ -71,7 +71,7 @@ fn killing_nodes_neither_loses_nor_duplicates_notes() {
         assert_eq!(told.insert(number, text), None, "two notes are {number}");
     }
     for id in 1..=3 {
-        let reader = Reader::open(&folder(id).join("notes.sqlite")).unwrap();
+        let reader = Reader::open(&dir(id).join("notes.sqlite")).unwrap();
         // Wait for this node to catch up. A read blocks until the node that serves it has caught
         // up, but the client may switch to another node, so loop until this database is complete.
         let deadline = Instant::now() + Duration::from_secs(120);

@@ -77,7 +77,7 @@ impl Step<'_> {
             }
         }
         if is.snapshot_received().is_some_and(|part| part.received > 0) {
-            reached.push("a snapshot arrives in pieces");
+            reached.push("a snapshot arrives in chunks");
         }
         if is.campaign_running().is_some()
             && is.members_since() > 0
@@ -109,8 +109,8 @@ impl Step<'_> {
                     reached.push("the vote request of a transfer arrives after its election");
                 }
             }
-            Body::RequestVote { .. } if self.order.lost_folder == Some(self.machine.nth()) => {
-                reached.push("a node without its data folder is asked for its vote");
+            Body::RequestVote { .. } if self.order.lost_dir == Some(self.machine.nth()) => {
+                reached.push("a node without its data directory is asked for its vote");
             }
             Body::AppendReply { beat, answer } if message.term == was.term() => {
                 if matches!(answer, AppendResult::Matched(index) if index > was.durable_log()) {

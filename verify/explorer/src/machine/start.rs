@@ -13,7 +13,7 @@ use crate::snapshot_disk::SnapshotDisk;
 use crate::{First, Order};
 
 /// The cluster's initial members: the first `order.voters` nodes, all as voters.
-pub fn founders(order: &Order) -> Members {
+pub fn initial_members(order: &Order) -> Members {
     Members::voting((0..order.voters as u64).map(|nth| NodeId(FIRST_NODE + nth)))
 }
 
@@ -34,7 +34,7 @@ impl Machine {
     ) -> Machine {
         let id = NodeId(FIRST_NODE + nth as u64);
         let members = if nth < order.voters {
-            founders(order)
+            initial_members(order)
         } else {
             Members::default()
         };
@@ -119,7 +119,7 @@ pub fn first_disk(order: &Order, nth: usize) -> Stored {
         voted_for: None,
     };
     let stored = Stored::new(hard).with_entries(Vec::from_iter(first.iter().map(entry)));
-    let Some(lost) = order.lost_folder else {
+    let Some(lost) = order.lost_dir else {
         return stored.with_identity(order.setup().map(|setup| Identity {
             folder: setup.folder(nth),
             registry: None,

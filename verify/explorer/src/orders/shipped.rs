@@ -27,7 +27,7 @@ pub(super) const BASE: Setup = Setup {
     leases: &[],
     short_timeouts: &[],
     moments: &[],
-    first_folder: 1,
+    first_dir: 1,
     neighbour: None,
 };
 
@@ -88,7 +88,7 @@ pub(super) static NEIGHBOUR: Setup = Setup {
             ALL,
         ],
     ],
-    first_folder: 11,
+    first_dir: 11,
     ..BASE
 };
 
@@ -243,7 +243,7 @@ pub(super) static SETUPS: &[Setup] = &[
     Setup {
         order: Order {
             name: "orders-registration",
-            property: "a new cluster registers the right data folders, also with a restart",
+            property: "a new cluster registers the right data directories, also with a restart",
             rules: &["section-6"],
             nodes: 2,
             voters: 2,
@@ -257,7 +257,7 @@ pub(super) static SETUPS: &[Setup] = &[
     Setup {
         order: Order {
             name: "orders-registry-by-snapshot",
-            property: "a node knows the data folders after a snapshot, also if the members change while it is restored",
+            property: "a node knows the data directories after a snapshot, also if the members change while it is restored",
             rules: &["section-6"],
             nodes: 4,
             bounds: terms(1).crashes(1),

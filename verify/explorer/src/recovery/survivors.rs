@@ -63,7 +63,7 @@ pub(super) fn sets(cache: &Cache<'_>, state: &State) -> Vec<NodeSet> {
     }
 
     let must_progress = |survivors: &NodeSet| {
-        let votes = |&nth: &usize| survivors.contains(nth) && order.lost_folder != Some(nth);
+        let votes = |&nth: &usize| survivors.contains(nth) && order.lost_dir != Some(nth);
         let is_majority =
             |voters: NodeSet| 2 * voters.iter().filter(votes).count() > voters.iter().count();
         let mut later = later.iter().filter(|&&(nth, _)| survivors.contains(nth));
@@ -101,12 +101,12 @@ mod tests {
     fn survivors(
         start: &'static [&'static [First]],
         committed: usize,
-        lost_folder: Option<usize>,
+        lost_dir: Option<usize>,
     ) -> Vec<String> {
         let interner = Interner::new(Box::leak(Box::new(Order {
             start,
             committed,
-            lost_folder,
+            lost_dir,
             ..Order::of(3)
         })));
         let mut cache = Cache::new(&interner);

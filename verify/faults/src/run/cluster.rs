@@ -36,8 +36,8 @@ pub struct Cluster {
     /// The binary to run whenever a node is started. An upgrade test changes it during the run.
     pub program: PathBuf,
     nodes: BTreeMap<u8, Node>,
-    /// The number of initial members. Their IDs are `1..=founders`.
-    founders: u8,
+    /// The number of initial members. Their IDs are `1..=initial_size`.
+    initial_size: u8,
     disks: Disks,
     wire: Wire,
     hosts: BTreeMap<HostId, Host>,
@@ -83,7 +83,7 @@ impl Cluster {
         let mut cluster = Cluster {
             program,
             nodes: BTreeMap::new(),
-            founders: nodes,
+            initial_size: nodes,
             disks,
             wire: Wire::start(links, seed)?,
             hosts: BTreeMap::new(),
@@ -199,8 +199,8 @@ impl Cluster {
         // Have the kernel kill the node if this test dies. Unlike `--exit-with-stdin`, this also
         // works while the node is paused by SIGSTOP.
         command.args(["--pdeathsig", "KILL"]).arg(&self.program);
-        let (listen, founders) = (HostId(id).node(), addresses(1..=self.founders));
-        let peers = node.joined.as_ref().unwrap_or(&founders);
+        let (listen, initial_size) = (HostId(id).node(), addresses(1..=self.initial_size));
+        let peers = node.joined.as_ref().unwrap_or(&initial_size);
         command
             .args(node_arguments(id, listen, peers, &node.disk.data()))
             .arg(format!("--cluster={CLUSTER}"))

@@ -42,15 +42,15 @@ struct Flip {
 }
 
 impl Damage {
-    /// Flips bits in the log and snapshot files in the data directory `folder`. The node must be
+    /// Flips bits in the log and snapshot files in the data directory `dir`. The node must be
     /// paused or stopped during this call.
-    pub fn inflict(folder: &Path, rng: &mut Rng) -> anyhow::Result<Damage> {
+    pub fn inflict(dir: &Path, rng: &mut Rng) -> anyhow::Result<Damage> {
         let mut files = Vec::new();
-        for entry in fs::read_dir(folder)? {
+        for entry in fs::read_dir(dir)? {
             let name = entry?.file_name().display().to_string();
             let is_data = name.starts_with("log-") || name.starts_with("snapshot-");
             if is_data && name.ends_with(".biglock") {
-                let damaged = Damaged::new(folder, name.clone(), rng);
+                let damaged = Damaged::new(dir, name.clone(), rng);
                 files.push(damaged.with_context(|| format!("cannot damage {name}"))?);
             }
         }
@@ -80,8 +80,8 @@ impl Damage {
 }
 
 impl Damaged {
-    fn new(folder: &Path, name: String, rng: &mut Rng) -> anyhow::Result<Damaged> {
-        let path = folder.join(&name);
+    fn new(dir: &Path, name: String, rng: &mut Rng) -> anyhow::Result<Damaged> {
+        let path = dir.join(&name);
         let file = File::options().read(true).write(true).open(path)?;
         let end = file.metadata()?.len().saturating_sub(CONTEXT as u64);
         let first = rng.u64(..=end.min(DISTANCE as u64));
@@ -107,14 +107,14 @@ mod tests {
 
     #[test]
     fn damage_is_undone_except_where_the_node_has_written() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name| folder.path().join(name);
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name| dir.path().join(name);
         let names = ["log-1.biglock", "snapshot-5-1.biglock", "identity.biglock"];
         let content = vec![7; 4 * DISTANCE];
         for name in names {
             fs::write(path(name), &content).unwrap();
         }
-        let damage = Damage::inflict(folder.path(), &mut Rng::with_seed(1)).unwrap();
+        let damage = Damage::inflict(dir.path(), &mut Rng::with_seed(1)).unwrap();
         let is_intact = |name| fs::read(path(name)).unwrap() == content;
         assert_eq!(names.map(is_intact), [false, false, true]);
         let other = vec![9; 2 * DISTANCE];

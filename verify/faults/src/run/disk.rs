@@ -18,7 +18,7 @@ const MIN_SIZE: u64 = 96;
 /// All disks.
 pub struct Disks {
     /// The tmpfs directory that holds each disk's mount point and ext4 image.
-    folder: PathBuf,
+    dir: PathBuf,
     /// The size of each disk, in MiB.
     size: u64,
     /// The reason why ext4 images are unavailable, or `None` if they work.
@@ -46,16 +46,16 @@ pub enum Stall {
 }
 
 impl Disks {
-    /// Mounts a tmpfs on `folder`, which must be empty, and tests whether ext4 images can be used.
+    /// Mounts a tmpfs on `dir`, which must be empty, and tests whether ext4 images can be used.
     /// More `clients` write more between two snapshots, so they get larger disks.
-    pub fn new(folder: &Path, clients: u16) -> anyhow::Result<Disks> {
+    pub fn new(dir: &Path, clients: u16) -> anyhow::Result<Disks> {
         let size = MIN_SIZE.max(u64::from(clients) / 2);
         let total = format!("size={}M", size * 24);
         run(Command::new("mount")
             .args(["-t", "tmpfs", "-o", &total, "faults"])
-            .arg(folder))?;
+            .arg(dir))?;
         let mut disks = Disks {
-            folder: folder.into(),
+            dir: dir.into(),
             size,
             no_images: None,
         };
@@ -65,7 +65,7 @@ impl Disks {
 
     /// Creates the empty disk of a node.
     pub fn create(&self, node: u8) -> anyhow::Result<Disk> {
-        let mount = self.folder.join(format!("node-{node}"));
+        let mount = self.dir.join(format!("node-{node}"));
         fs::create_dir(&mount).with_context(|| format!("cannot create {}", mount.display()))?;
         if self.no_images.is_some() {
             run(Command::new("mount")
@@ -78,7 +78,7 @@ impl Disks {
                 staller,
             });
         }
-        let image = self.folder.join(format!("image-{node}"));
+        let image = self.dir.join(format!("image-{node}"));
         let file = File::create(&image)?;
         file.set_len(self.size << 20)?;
         run(Command::new("mkfs.ext4")
@@ -96,7 +96,7 @@ impl Disks {
 impl Drop for Disks {
     fn drop(&mut self) {
         // Unmount the tmpfs, so that the directory beneath it can be deleted.
-        let _ = run(Command::new("umount").arg("--lazy").arg(&self.folder));
+        let _ = run(Command::new("umount").arg("--lazy").arg(&self.dir));
     }
 }
 
@@ -197,10 +197,10 @@ impl Drop for Disk {
 
 /// Mounts an ext4 image. The long journal commit interval keeps the file system from writing in the
 /// background while `lose_power` copies the image.
-fn mount_image(image: &Path, folder: &Path) -> anyhow::Result<()> {
+fn mount_image(image: &Path, dir: &Path) -> anyhow::Result<()> {
     run(Command::new("mount")
         .args(["-t", "ext4", "-o", "loop,commit=300"])
-        .args([image, folder]))
+        .args([image, dir]))
 }
 
 /// Runs a command. If it fails, the error includes its stderr.

@@ -80,7 +80,7 @@ impl Run {
         let logs = args.logs.join(format!("seed-{seed}"));
         let _ = fs::remove_dir_all(&logs);
         fs::create_dir_all(&logs)
-            .with_context(|| format!("cannot create the folder {}", logs.display()))?;
+            .with_context(|| format!("cannot create the directory {}", logs.display()))?;
         let logs = logs.canonicalize()?;
         let disks = Disks::new(scratch.path(), args.clients)?;
         println!(

@@ -28,7 +28,7 @@ pub const LESSONS: &[Lesson] = &[
     )
     .lecture("An unbuffered channel stores nothing: a sender waits until another thread receives."),
     RULES.lesson(
-        "course-channel-room",
+        "course-channel-capacity",
         "two threads both send into a buffered channel before they receive, and both get an item",
         2,
         &[],
@@ -76,7 +76,7 @@ pub struct Channel<T: State> {
 /// The items of one channel.
 #[derive(Clone, PartialEq)]
 pub struct Queue<T> {
-    room: usize,
+    capacity: usize,
     items: VecDeque<T>,
     sent: u64,
     taken: u64,
@@ -84,9 +84,9 @@ pub struct Queue<T> {
 }
 
 impl<T: State> Queue<T> {
-    fn new(room: usize) -> Queue<T> {
+    fn new(capacity: usize) -> Queue<T> {
         Queue {
-            room,
+            capacity,
             items: VecDeque::new(),
             sent: 0,
             taken: 0,
@@ -147,20 +147,20 @@ impl<T: State> Clone for Channel<T> {
 }
 
 impl<T: State> Channel<T> {
-    /// Creates a channel with capacity `room`, which appears as `name` in the diagram.
-    pub fn new(world: &World, name: &'static str, room: usize) -> Channel<T> {
-        let [channel] = Channel::group(world, name, [room]);
+    /// Creates a channel with capacity `capacity`, which appears as `name` in the diagram.
+    pub fn new(world: &World, name: &'static str, capacity: usize) -> Channel<T> {
+        let [channel] = Channel::group(world, name, [capacity]);
         channel
     }
 
-    /// Creates one channel for each capacity in `rooms`. The channels share a lock, so that a
+    /// Creates one channel for each capacity in `capacities`. The channels share a lock, so that a
     /// thread can wait on several of them at once.
     pub fn group<const N: usize>(
         world: &World,
         name: &'static str,
-        rooms: [usize; N],
+        capacities: [usize; N],
     ) -> [Channel<T>; N] {
-        let group = lock(world, name, rooms.map(Queue::new).to_vec());
+        let group = lock(world, name, capacities.map(Queue::new).to_vec());
         std::array::from_fn(|at| Channel {
             group: group.clone(),
             at,
@@ -172,12 +172,12 @@ impl<T: State> Channel<T> {
     pub fn send(&self, outside: &mut Outside, item: T) {
         let at = self.at;
         self.group.enter(outside, "send", |group| {
-            let room = group[at].room;
-            if room > 0 {
-                group.wait("room", |group| group[at].items.len() < room);
+            let capacity = group[at].capacity;
+            if capacity > 0 {
+                group.wait("room", |group| group[at].items.len() < capacity);
             }
             let number = group[at].push(item);
-            if room == 0 {
+            if capacity == 0 {
                 group.wait("a receiver", |group| group[at].took(number));
             }
         });
@@ -219,8 +219,8 @@ impl State for &'static str {
 }
 
 /// Two threads that each send first and receive afterwards.
-fn to_itself(world: &World, room: usize) {
-    let channel = Channel::new(world, "channel", room);
+fn to_itself(world: &World, capacity: usize) {
+    let channel = Channel::new(world, "channel", capacity);
     for name in ["thread 1", "thread 2"] {
         let channel = channel.clone();
         world.thread(name, move |outside| {
@@ -232,8 +232,8 @@ fn to_itself(world: &World, room: usize) {
 
 /// A producer sends two items to the `consumers`, and then closes the channel if `closes` is true.
 /// Closing is the producer's job, because only the producer knows that no more items follow.
-fn pipe(world: &World, room: usize, consumers: &[&'static str], closes: bool) {
-    let channel = Channel::new(world, "channel", room);
+fn pipe(world: &World, capacity: usize, consumers: &[&'static str], closes: bool) {
+    let channel = Channel::new(world, "channel", capacity);
     // All received items. Used only by the final assertion, not by the example program.
     let taken = Arc::new(Mutex::new(Vec::new()));
     for &name in consumers {

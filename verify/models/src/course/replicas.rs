@@ -35,8 +35,8 @@ pub const LESSONS: &[Lesson] = &[
     .lecture("Against slow servers, send a request to several replicas and use the first reply."),
 ];
 
-fn ask(world: &World, room: usize) {
-    let replies = Channel::new(world, "replies", room);
+fn ask(world: &World, capacity: usize) {
+    let replies = Channel::new(world, "replies", capacity);
     let replicas = [
         ("replica 1", "the reply of replica 1"),
         ("replica 2", "the reply of replica 2"),

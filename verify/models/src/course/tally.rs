@@ -213,9 +213,9 @@ fn count(world: &World, count: Count, wait: Await) {
     });
 }
 
-fn through_channel(world: &World, room: usize) {
+fn through_channel(world: &World, capacity: usize) {
     let (answers, should_win) = answers(world);
-    let channel = Channel::new(world, "votes", room);
+    let channel = Channel::new(world, "votes", capacity);
     for (name, granted) in NAMES.into_iter().zip(answers) {
         let channel = channel.clone();
         world.thread(name, move |outside| channel.send(outside, granted));

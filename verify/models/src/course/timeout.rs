@@ -68,10 +68,10 @@ impl State for Server {
     }
 }
 
-fn request(world: &World, room: usize, wait: Await) {
+fn request(world: &World, capacity: usize, wait: Await) {
     let has_crashed = world.choose([false, true]);
     let server = lock(world, "server", Server { has_crashed });
-    let [replies, timer] = Channel::group(world, "replies and timer", [room, 1]);
+    let [replies, timer] = Channel::group(world, "replies and timer", [capacity, 1]);
     let (reply, fires) = (replies.clone(), timer.clone());
     world.thread("server", move |outside| {
         if !server.enter(outside, "receive the request", |server| server.has_crashed) {

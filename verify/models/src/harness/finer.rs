@@ -28,7 +28,7 @@ use crate::scenario::CALLER;
 /// `n` is the number of executions in the check's earlier searches.
 const OTHERS_PER_BUDGET: u64 = 5;
 /// The minimum execution budget for trying extra context switches. That many executions take about
-/// 0.1 s. The known bugs that need these switches show up within 60 executions.
+/// 0.1 s. The planted bugs that need these switches show up within 60 executions.
 const MIN_BUDGET: u64 = 200;
 
 /// Identifies a lock that is held while the threads are spawned. A thread that begins with a

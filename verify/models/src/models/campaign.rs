@@ -145,7 +145,7 @@ fn higher_term(world: &World) {
     world.receive(&node, "receiver", [arrives]);
     world.pass_time_and_stop(&node, &[DEADLINE]);
     world.thread_with(&node, "election", |world, node, outside| {
-        let Ok(Some(ballot)) = node.election_turn(outside, None) else {
+        let Ok(Some(ballot)) = node.election_iteration(outside, None) else {
             return world.reached("no campaign of term 1");
         };
         if ballot.term().0 == 1 {
@@ -162,7 +162,7 @@ fn deadline(world: &World) {
     world.thread_with(&node, "election", |world, node, outside| {
         finish_election(node, outside, ballot);
         if world.leader_of(1).is_none()
-            && let Ok(Some(second)) = node.election_turn(outside, None)
+            && let Ok(Some(second)) = node.election_iteration(outside, None)
         {
             assert_eq!(second.term().0, 2, "each candidacy has a term of its own");
             world.reached("a second candidacy");
@@ -198,7 +198,7 @@ fn shrinking_deadline(world: &World) {
     });
     world.disturb(&node, 1);
     world.thread_with(&node, "election", |world, node, outside| {
-        if let Ok(Some(ballot)) = node.election_turn(outside, None) {
+        if let Ok(Some(ballot)) = node.election_iteration(outside, None) {
             assert_eq!(ballot.term().0, 2);
             world.reached("campaign of term 2");
         }
@@ -234,7 +234,7 @@ fn ended_leader(world: &World) {
         node.stop(outside, Stopped::Shutdown);
     });
     world.thread_with(&node, "election", |world, node, outside| {
-        if let Ok(Some(ballot)) = node.election_turn(outside, None) {
+        if let Ok(Some(ballot)) = node.election_iteration(outside, None) {
             assert!(ballot.is_pre_vote(), "the answer may be wrong");
             world.reached("a pre-vote");
         }
@@ -288,7 +288,7 @@ fn own_vote(world: &World) {
     let node = world.follower_with_command(spec.hard_state(1, None));
     let outside = &mut Outside::claim("election");
     node.monitor().tick(outside, DEADLINE);
-    let ballot = node.election_turn(outside, None).expect("it runs");
+    let ballot = node.election_iteration(outside, None).expect("it runs");
     let (attempt, answer) = (world.attempt_of(1), VoteResult::Granted);
     let granted = Body::PreVoteReply { attempt, answer };
     node.receive(outside, message(2, 1, 1, granted));
@@ -332,7 +332,7 @@ fn check_leader(world: &World) {
         match round {
             // After the first heartbeat, the follower probes the live leader once, to confirm that
             // its failure detector works.
-            1 => node.leader_turn(outside).expect("it runs"),
+            1 => node.leader_iteration(outside).expect("it runs"),
             _ => node.check_leader(outside),
         }
     }
@@ -342,7 +342,7 @@ fn check_leader(world: &World) {
     });
     world.disturb(&node, 1);
     world.thread_with(&node, "leader", |world, node, outside| {
-        node.leader_turn(outside).expect("it runs");
+        node.leader_iteration(outside).expect("it runs");
         world.reached("the leader thread has checked");
     });
 }

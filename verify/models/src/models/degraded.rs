@@ -21,7 +21,7 @@ pub const MODELS: &[Model] = &[
         goals: &[
             "committed entries",
             "a frozen state",
-            "pieces of a snapshot",
+            "chunks of a snapshot",
         ],
         body: replaced,
         ..DEGRADED
@@ -30,7 +30,7 @@ pub const MODELS: &[Model] = &[
         name: "degraded-lost-files",
         property: "an idle leader that has lost its files stops, but not before its transfer of the leadership has ended",
         threads: 3,
-        goals: &["pieces of a snapshot", "hands over", "stopped"],
+        goals: &["chunks of a snapshot", "hands over", "stopped"],
         body: lost_files,
         ..DEGRADED
     },
@@ -60,7 +60,7 @@ pub const MODELS: &[Model] = &[
     },
     Model {
         name: "degraded-hung-files",
-        property: "a leader whose files hang steps down if a callback blocks, and stays during a long turn of short ones",
+        property: "a leader whose files hang steps down if a callback blocks, and stays during a long iteration of short ones",
         threads: 2,
         goals: &["the next heartbeat", "stays", "steps down"],
         body: hung_files,
@@ -92,16 +92,17 @@ fn replaced(world: &World) {
     world.thread_with(&node, "transfer", |_, node, outside| {
         let mut open = OpenSnapshots::default();
         for _ in ["damaged", "new"] {
-            node.transfer_turn(outside, &mut open).expect("it runs");
+            node.transfer_iteration(outside, &mut open)
+                .expect("it runs");
         }
     });
     world.thread_with(&node, "apply", |_, node, outside| {
         for _ in ["apply", "freeze"] {
-            node.apply_turn(outside).expect("it runs");
+            node.apply_iteration(outside).expect("it runs");
         }
     });
     world.thread_with(&node, "snapshot", |_, node, outside| {
-        node.snapshot_turn(outside).expect("it runs");
+        node.snapshot_iteration(outside).expect("it runs");
     });
     world.finally_with(|world| assert!(world.chunks(1) > 0, "the new snapshot is sent"));
 }
@@ -135,7 +136,7 @@ fn hung_write(world: &World) {
     // that detects a hung write.
     node.monitor().tick(outside, Time::from_millis(500));
     world.thread_with(&node, "disk", |_, node, outside| {
-        _ = node.disk_turn(outside)
+        _ = node.disk_iteration(outside)
     });
     world.node_thread(&node, "leader");
     world.thread_with(&node, "time", |world, node, outside| {
@@ -170,9 +171,9 @@ fn hung_files(world: &World) {
     }
     let last = node.status(outside).last_log.index;
     node.receive(outside, world.acknowledged(2, 1, 1, last));
-    node.apply_turn(outside).expect("it runs");
+    node.apply_iteration(outside).expect("it runs");
     node.monitor()
-        .enter(outside, "take pieces of a snapshot", |section| {
+        .enter(outside, "take chunks of a snapshot", |section| {
             let now = section.now();
             section.take_accesses(now, true);
         });
@@ -180,7 +181,7 @@ fn hung_files(world: &World) {
 
     world.node_thread(&node, "leader");
     world.thread_with(&node, "apply", move |world, node, outside| {
-        node.apply_turn(outside).expect("it runs");
+        node.apply_iteration(outside).expect("it runs");
         let stays = node.status(outside).leader.is_some();
         assert!(stays || blocks, "a busy apply thread counts as blocked");
         world.reached(if stays { "stays" } else { "steps down" });

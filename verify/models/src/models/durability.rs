@@ -156,7 +156,7 @@ fn candidacy_crash(world: &World) {
     node.monitor().tick(&mut Outside::claim("time"), DEADLINE);
     world.thread_with(&node, "election", |_, node, outside| {
         // This iteration of the election loop sends the vote requests. No node replies.
-        let _ = node.election_turn(outside, None);
+        let _ = node.election_iteration(outside, None);
     });
     world.thread_with(&node, "crash", |world, _, outside| {
         world.crash(1);

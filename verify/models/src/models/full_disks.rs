@@ -7,39 +7,39 @@ use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
 use biglock::node::{NodeThreads, Responder};
-use biglock::raft::{Entry, Payload, Room};
+use biglock::raft::{Entry, Payload, UsableSpace};
 use biglock::{Message, Outside, ProposeError, SessionRequest};
 
 use crate::harness::{Model, Topic};
 use crate::places;
 use crate::world::{NodeSpec, World, at, command, message};
 
-const ROOM: Model = Model::about(Topic::Commits, &["figure-3-machine", "lock-4"]);
+const SPACE: Model = Model::about(Topic::Commits, &["figure-3-machine", "lock-4"]);
 
 pub const MODELS: &[Model] = &[
     Model {
-        name: "room-shared",
-        property: "two callers and a follower's report never make a leader append more than that follower has room for, and commands are checked without the lock",
+        name: "space-shared",
+        property: "two callers and a follower's report never make a leader append more than that follower has space for, and commands are checked without the lock",
         threads: 3,
         goals: &["the first caller", "the second caller"],
         body: shared,
-        ..ROOM
+        ..SPACE
     },
     Model {
-        name: "room-duplicate",
-        property: "a command that is refused for lack of room never runs, although a duplicate races with the end or the start of the shortage",
+        name: "space-duplicate",
+        property: "a command that is refused for lack of space never runs, although a duplicate races with the end or the start of the shortage",
         threads: 3,
         goals: &["refused", "run", "busy", "answered from its session"],
         body: duplicate,
-        ..ROOM
+        ..SPACE
     },
     Model {
-        name: "room-reserve",
+        name: "space-reserve",
         property: "a follower that has used up its reserve neither stores nor acknowledges entries until its next snapshot, and takes them afterwards",
         threads: 2,
         goals: &["dropped", "stored"],
         body: reserve,
-        ..ROOM
+        ..SPACE
     },
 ];
 
@@ -49,7 +49,7 @@ const SESSION: u64 = 2;
 /// A caller's name, and the result of its proposal.
 type Attempt = (&'static str, Result<(), ProposeError>);
 
-/// The leader of two members, whose follower has reported little room.
+/// The leader of two members, whose follower has reported little space.
 #[derive(Clone)]
 struct Leader {
     world: World,
@@ -60,8 +60,8 @@ struct Leader {
 }
 
 impl Leader {
-    /// `room` is `None` if the follower has so much that it has sent no report.
-    fn new(world: &World, room: Option<u64>) -> Leader {
+    /// `space` is `None` if the follower has so much that it has sent no report.
+    fn new(world: &World, space: Option<u64>) -> Leader {
         let store = KvStore::new();
         let spec = NodeSpec::new(1, 2).instant().machine(store.clone());
         let (node, outside) = (world.leader(spec, 1), &mut Outside::claim("start"));
@@ -82,15 +82,15 @@ impl Leader {
             results: Arc::default(),
         };
         leader.commit(outside);
-        if let Some(room) = room {
-            leader.node.receive(outside, leader.report(room));
+        if let Some(space) = space {
+            leader.node.receive(outside, leader.report(space));
         }
         leader
     }
 
     fn report(&self, left: u64) -> Message {
         let ceiling = left;
-        let report = message(2, 1, 1, Room { left, ceiling }.into_body());
+        let report = message(2, 1, 1, UsableSpace { left, ceiling }.into_body());
         self.world.assume_sent(report)
     }
 
@@ -127,7 +127,7 @@ impl Leader {
     }
 }
 
-/// The follower has room for one of two commands, and repeats its report before it has either.
+/// The follower has space for one of two commands, and repeats its report before it has either.
 fn shared(world: &World) {
     let leader = Leader::new(world, Some(1024));
     for (name, sequence) in [("the first caller", 1), ("the second caller", 2)] {
@@ -179,13 +179,13 @@ fn reserve(world: &World) {
     let check_space = |node: &NodeThreads, outside: &mut Outside| {
         node.run_section(outside, "check the space", |state, _| {
             let (left, ceiling) = (0, 0);
-            state.raft.set_room(Room { left, ceiling });
+            state.raft.set_space(UsableSpace { left, ceiling });
             state.raft.set_reserve(Some(command(1, "b").size() as u64));
         });
     };
     let compact = move |node: &NodeThreads, outside: &mut Outside| {
         let asked = node.snapshot(outside, Responder::call(|_, _| ()));
-        (asked.and_then(|()| node.apply_turn(outside))).expect("it runs");
+        (asked.and_then(|()| node.apply_iteration(outside))).expect("it runs");
         check_space(node, outside);
     };
     check_space(&node, &mut Outside::claim("start"));

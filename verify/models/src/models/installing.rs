@@ -152,7 +152,7 @@ fn all_at_once(world: &World) {
 fn after_a_request(world: &World) {
     let node = world.follower_with_command(NodeSpec::new(1, 3).instant_disk());
     let outside = &mut Outside::claim("receiver");
-    node.apply_turn(outside).expect("it runs");
+    node.apply_iteration(outside).expect("it runs");
     let second = world.append((2, 1, 1), at(1, 2), vec![command(1, "b")], 3);
     world.receive(&node, "receiver", [second]);
     take_snapshot(world, &node, |index| match index {
@@ -174,11 +174,11 @@ fn while_taking(world: &World) {
 fn on_request(world: &World) {
     let node = world.follower_with_command(NodeSpec::new(1, 3));
     let outside = &mut Outside::claim("receiver");
-    node.apply_turn(outside).expect("it runs");
+    node.apply_iteration(outside).expect("it runs");
     world.thread_with(&node, "caller", take_durable_snapshot);
     // One iteration of the disk thread is enough, because the snapshot is the only write.
     world.thread_with(&node, "disk", |_, node, outside| {
-        _ = node.disk_turn(outside)
+        _ = node.disk_iteration(outside)
     });
     world.node_thread(&node, "apply");
 }
@@ -268,7 +268,7 @@ fn crash(world: &World) {
             world.reached("lacks what comes before");
         } else {
             while again.status(outside).applied_index < next {
-                again.apply_turn(outside).expect("nothing ends it");
+                again.apply_iteration(outside).expect("nothing ends it");
             }
             world.reached("goes on");
         }

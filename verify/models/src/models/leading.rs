@@ -48,14 +48,14 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-fn two_turns(_: &World, node: &NodeThreads, outside: &mut Outside) {
-    let _ = (0..2).try_for_each(|_| node.leader_turn(outside));
+fn two_iterations(_: &World, node: &NodeThreads, outside: &mut Outside) {
+    let _ = (0..2).try_for_each(|_| node.leader_iteration(outside));
 }
 
 fn step_down(world: &World) {
     let node = world.leader(NodeSpec::new(1, 3), 1);
     let before = world.heartbeats(1);
-    world.thread_with(&node, "leader", two_turns);
+    world.thread_with(&node, "leader", two_iterations);
     let arrives = world.choose([request(3, 1, 2), heartbeat(3, 1, 2)]);
     world.receive(&node, "receiver", [arrives]);
     world.pass_time_and_stop(&node, &[ASK_AGAIN, NEXT_DEADLINE]);
@@ -68,11 +68,11 @@ fn step_down(world: &World) {
 
 fn check_quorum(world: &World) {
     let node = world.leader(NodeSpec::new(1, 3).check_quorum(), 1);
-    world.thread_with(&node, "leader", two_turns);
+    world.thread_with(&node, "leader", two_iterations);
     world.receive(&node, "receiver", [world.acknowledged(2, 1, 1, 0)]);
     world.pass_time_and_stop(&node, &[ASK_AGAIN, NEXT_DEADLINE, Time::from_millis(300)]);
     world.thread_with(&node, "election", |world, node, outside| {
-        if let Ok(Some(ballot)) = node.election_turn(outside, None) {
+        if let Ok(Some(ballot)) = node.election_iteration(outside, None) {
             assert_eq!(ballot.term().0, 2);
             world.reached("campaigns again");
         }
@@ -96,7 +96,7 @@ fn calls_back(world: &World) {
     let follower = world.node(NodeSpec::new(2, 3).wire(Wire::Direct));
     let node = world.leader(NodeSpec::new(1, 3).wire(Wire::Direct), 1);
     let before = world.answers(1);
-    world.thread_with(&node, "leader", two_turns);
+    world.thread_with(&node, "leader", two_iterations);
     world.receive(&follower, "receiver", [heartbeat(1, 2, 1)]);
     world.pass_time_and_stop(&node, &[ASK_AGAIN, NEXT_DEADLINE]);
     world.finally_with(move |world| {

@@ -238,7 +238,7 @@ fn spinning_apply(world: &World) {
     world.receive(&node, "receiver", replies);
     world.disturb(&node, 1);
     world.thread_with(&node, "apply", |_, node, outside| {
-        node.apply_turn(outside).expect("it runs");
+        node.apply_iteration(outside).expect("it runs");
         assert_eq!(node.status(outside).applied_index, 1, "the first entry");
     });
 }

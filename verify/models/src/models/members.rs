@@ -195,9 +195,9 @@ fn failed_promotion(world: &World) {
     world.receive(&node, "receiver", [heartbeat(3, 1, 2)]);
     world.thread_with(&node, "time", |_, node, outside| {
         node.monitor().tick(outside, TOO_LATE);
-        // Run the leader thread's periodic tick (`upkeep`) here, to time out the waiting callers.
+        // Run the leader thread's periodic `tick` here, to time out the waiting callers.
         let work = node.monitor().enter(outside, "send heartbeats", |section| {
-            section.upkeep(TOO_LATE);
+            section.tick(TOO_LATE);
             section.take_messages()
         });
         Completion::respond_all(work.told, outside);

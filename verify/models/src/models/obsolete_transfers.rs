@@ -49,7 +49,8 @@ fn obsolete_part(world: &World) {
     let outside = &mut Outside::claim("receiver");
     let whole = world.snapshot((2, 1, 1), at(1, 1), &[]);
     node.receive(outside, one_byte(world, &whole, 0));
-    node.transfer_turn(outside, &mut open).expect("it runs");
+    node.transfer_iteration(outside, &mut open)
+        .expect("it runs");
     node.monitor().tick(outside, Time::from_millis(1000));
 
     let late_chunk = one_byte(world, &whole, 1);
@@ -62,14 +63,16 @@ fn obsolete_part(world: &World) {
         caller.fulfill(outside, ());
     });
     world.thread_with(&node, "transfer", move |world, node, outside| {
-        node.transfer_turn(outside, &mut open).expect("it runs");
+        node.transfer_iteration(outside, &mut open)
+            .expect("it runs");
         world.reached(match files.partial() {
             None => "discarded at once",
             Some(_) => "discarded at the next check",
         });
         has_saved.wait(outside);
         node.monitor().tick(outside, Time::from_millis(2000));
-        node.transfer_turn(outside, &mut open).expect("it runs");
+        node.transfer_iteration(outside, &mut open)
+            .expect("it runs");
         assert!(
             files.partial().is_none(),
             "an obsolete part stays on the disk"
@@ -101,7 +104,8 @@ fn silent_follower(world: &World) {
     save_snapshot(&node, outside);
     // Node 3 has an empty log, and acknowledges one byte of the old snapshot.
     node.receive(outside, world.acknowledged(3, 1, 1, 0));
-    node.transfer_turn(outside, &mut open).expect("it runs");
+    node.transfer_iteration(outside, &mut open)
+        .expect("it runs");
     node.receive(outside, reply(1, HeartbeatRound::default()));
     let proposed = world.propose_then(&node, outside, "a", Responder::promise().0);
     proposed.expect("it leads");
@@ -111,7 +115,7 @@ fn silent_follower(world: &World) {
     for timeouts in [5, 10] {
         let now = Time::ZERO + TIMEOUT * timeouts;
         node.monitor().tick(outside, now);
-        node.leader_turn(outside).expect("it runs");
+        node.leader_iteration(outside).expect("it runs");
     }
     let mut raft = (node.monitor()).enter(outside, "inspect", |state| state.raft.clone());
     let queued = raft.take_chunks_to_send().pop().map(|it| it.message.body);
@@ -122,11 +126,12 @@ fn silent_follower(world: &World) {
 
     let late_reply = reply(if has_lost_part { 0 } else { 2 }, check);
     world.thread_with(&node, "leader", |_, node, outside| {
-        node.leader_turn(outside).expect("it runs");
+        node.leader_iteration(outside).expect("it runs");
     });
     world.thread_with(&node, "receiver", move |world, node, outside| {
         node.receive(outside, late_reply);
-        node.transfer_turn(outside, &mut open).expect("it runs");
+        node.transfer_iteration(outside, &mut open)
+            .expect("it runs");
         let monitor = node.monitor();
         let sent = monitor.enter(outside, "inspect", |state| state.raft.snapshots_sent());
         let progress = node.status(outside).details.followers[&NodeId(3)].snapshot;

@@ -193,7 +193,7 @@ fn copy_catches_up(world: &World) {
     let rejection = in_cluster(message(2, 1, 2, Body::AppendReply { beat, answer }));
     world.receive(&node, "receiver", [rejection]);
     world.thread_with(&node, "disk", |_, node, outside| {
-        node.disk_turn(outside).expect("it runs");
+        node.disk_iteration(outside).expect("it runs");
     });
     world.finally_with(move |world| {
         checker::stop_exploring();

@@ -201,7 +201,7 @@ fn repeated(world: &World) {
     assert!(node.propose(outside, [(open, caller)]).1.is_ok());
     // Apply the no-op at index 1, and the entry that opens the session at index 2.
     while node.status(outside).applied_index < 2 {
-        node.apply_turn(outside).expect("it runs");
+        node.apply_iteration(outside).expect("it runs");
     }
     let session = match awaited.wait(outside) {
         Some(Ok(Reply::Session(SessionReply::Opened { session }))) => session,

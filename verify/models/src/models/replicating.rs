@@ -141,7 +141,7 @@ fn pausing_follower(world: &World) -> Arc<NodeThreads> {
     for (prev, entry) in [(at(0, 0), noop(1)), (at(1, 1), command(1, "a"))] {
         let entries = world.append((2, 1, 1), prev, vec![entry], prev.index + 1);
         node.receive(outside, entries);
-        node.apply_turn(outside).expect("it runs");
+        node.apply_iteration(outside).expect("it runs");
     }
     let next = world.append((2, 1, 1), at(1, 2), vec![command(1, "b")], 3);
     world.receive(&node, "receiver", [next]);
@@ -151,7 +151,7 @@ fn pausing_follower(world: &World) -> Arc<NodeThreads> {
 fn pause_ends(world: &World) {
     let node = pausing_follower(world);
     world.thread_with(&node, "apply", |world, node, outside| {
-        node.apply_turn(outside).expect("it runs");
+        node.apply_iteration(outside).expect("it runs");
         assert_eq!(world.ran(1, "b"), 1, "the entry is applied once");
         let now = node.monitor().clock().now();
         assert_eq!(now, Time::ZERO + PAUSE, "the pause is over");
@@ -164,7 +164,7 @@ fn pause_ends(world: &World) {
 fn pause_with_a_caller(world: &World) {
     let node = pausing_follower(world);
     world.thread_with(&node, "apply", |_, node, outside| {
-        node.apply_turn(outside).expect("it runs");
+        node.apply_iteration(outside).expect("it runs");
     });
     world.thread_with(&node, "caller", |world, node, outside| {
         let end = node.watch(outside, WaitCondition::Applied(3)).wait(outside);

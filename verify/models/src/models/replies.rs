@@ -24,7 +24,9 @@ pub const MODELS: &[Model] = &[
         goals: &["answered", "the process did not reply"],
         body: |world| {
             let callers = ["caller a", "caller b"];
-            replies(world, &callers, |_, cell, outside| cell.wait(outside));
+            replies(world, &callers, |_, receiver, outside| {
+                receiver.wait(outside)
+            });
         },
         ..REPLIES
     },
@@ -33,7 +35,11 @@ pub const MODELS: &[Model] = &[
         property: "a reply wakes the task that awaits it, whether it arrives before, between or during the polls",
         threads: 2,
         goals: &["woken", "answered", "the process did not reply"],
-        body: |world| replies(world, &["task"], |world, cell, _| block_on(world, cell)),
+        body: |world| {
+            replies(world, &["task"], |world, receiver, _| {
+                block_on(world, receiver)
+            })
+        },
         ..REPLIES
     },
     Model {
@@ -92,11 +98,11 @@ fn replies(world: &World, callers: &[&'static str], wait: Wait) {
     let (node, mut senders) = (world.node(NodeSpec::new(1, 1)), Vec::new());
     for (number, name) in callers.iter().enumerate() {
         let reply = (number > 0 || world.choose([true, false])).then_some(number);
-        let (sender, cell) = promise();
+        let (sender, receiver) = promise();
         senders.push((sender, reply));
         world.thread_with(&node, name, move |world, node, outside| {
             node.monitor().disturb(outside);
-            assert_eq!(wait(world, cell, outside), reply);
+            assert_eq!(wait(world, receiver, outside), reply);
             world.reached(reply.map_or("the process did not reply", |_| "answered"));
         });
     }

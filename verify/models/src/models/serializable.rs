@@ -3,7 +3,7 @@
 //! That is what one big lock promises. A thread may release the lock and take it again, but only if
 //! nobody can tell. These models therefore need no knowledge of any particular mistake.
 //!
-//! Two threads give one node an *input* each: a message, a call, one iteration (*turn*) of a
+//! Two threads give one node an *input* each: a message, a call, one iteration of a
 //! background thread, or a sequence of those. If one input interrupts the other, the outcome is
 //! compared with that of identical nodes which get the same inputs one at a time.
 //!

@@ -6,14 +6,14 @@
 
 mod beside;
 mod conflicts;
+mod dir;
 mod faults;
-mod folder;
 pub(super) mod races;
 mod reference;
 mod subject;
 mod workload;
 
-use biglock::disk_parts::{File, Folder};
+use biglock::disk_parts::{Directory, File};
 
 use crate::harness::{Model, Topic};
 

@@ -35,18 +35,18 @@ pub const MODELS: &[Model] = &[
         ..FILES
     },
     Model {
-        name: "files-without-room",
-        property: "a snapshot without room fails its caller and not its node, and the next one follows after a pause",
+        name: "files-without-space",
+        property: "a snapshot without space fails its caller and not its node, and the next one follows after a pause",
         threads: 3,
         goals: &["a frozen state", "the next heartbeat"],
-        body: without_room,
+        body: without_space,
         ..FILES
     },
     Model {
         name: "files-received",
         property: "a snapshot that is written to a file is installed completely, or dropped if another leader follows",
         threads: 3,
-        goals: &["pieces of a snapshot", "installed", "dropped"],
+        goals: &["chunks of a snapshot", "installed", "dropped"],
         body: received,
         ..FILES
     },
@@ -54,7 +54,7 @@ pub const MODELS: &[Model] = &[
         name: "files-sent",
         property: "a leader whose snapshot is read from a file while it loses its leadership sends the right data, in the term in which it led",
         threads: 3,
-        goals: &["pieces of a snapshot", "sent", "not sent"],
+        goals: &["chunks of a snapshot", "sent", "not sent"],
         body: sent,
         ..FILES
     },
@@ -89,16 +89,16 @@ fn requested(
 /// requested.
 fn apply(node: &NodeThreads) {
     let outside = &mut Outside::claim("apply");
-    node.apply_turn(outside).expect("it runs");
+    node.apply_iteration(outside).expect("it runs");
 }
 
 /// Applies the node's committed entries and saves a snapshot, all on the current thread.
 pub(super) fn save_snapshot(node: &NodeThreads, outside: &mut Outside) {
-    node.apply_turn(outside).expect("it runs");
+    node.apply_iteration(outside).expect("it runs");
     let (caller, _awaited) = Responder::promise();
     node.snapshot(outside, caller).expect("it runs");
-    node.apply_turn(outside).expect("it runs");
-    node.snapshot_turn(outside).expect("it runs");
+    node.apply_iteration(outside).expect("it runs");
+    node.snapshot_iteration(outside).expect("it runs");
 }
 
 fn while_applying(world: &World) {
@@ -128,7 +128,7 @@ fn taken(world: &World) {
     let node = requested(world, &SnapshotFiles::default(), caller);
     world.thread_with(&node, "apply", |_, node, _| apply(node));
     world.thread_with(&node, "snapshot", |_, node, outside| {
-        node.snapshot_turn(outside).expect("the node runs");
+        node.snapshot_iteration(outside).expect("the node runs");
     });
     world.thread_with(&node, "caller", |_, node, outside| {
         node.monitor().disturb(outside);
@@ -137,34 +137,34 @@ fn taken(world: &World) {
     });
 }
 
-fn without_room(world: &World) {
+fn without_space(world: &World) {
     let (files, (caller, first)) = (SnapshotFiles::default(), Responder::promise());
     files.limit(Some(0));
     let node = requested(world, &files, caller);
     apply(&node);
     world.thread_with(&node, "snapshot", |_, node, outside| {
-        (0..2).for_each(|_| node.snapshot_turn(outside).expect("the node runs"));
+        (0..2).for_each(|_| node.snapshot_iteration(outside).expect("the node runs"));
     });
     // Loom limits the number of threads, so one thread acts as both the leader and the apply
     // thread. This order is enough: the apply thread has no work until the leader thread has ended
     // the pause between snapshot attempts.
     world.thread_with(&node, "leader", |_, node, outside| {
-        node.leader_turn(outside).expect("the node runs");
-        node.apply_turn(outside).expect("the node runs");
+        node.leader_iteration(outside).expect("the node runs");
+        node.apply_iteration(outside).expect("the node runs");
     });
     world.thread_with(&node, "caller", move |_, node, outside| {
         node.monitor().disturb(outside);
         let refused = first.wait(outside).expect("the caller gets a result");
         assert!(
             matches!(refused, Err(Stopped::SnapshotAbandoned(_))),
-            "a snapshot without room ends with {refused:?}"
+            "a snapshot without space ends with {refused:?}"
         );
         files.limit(None);
         let (caller, second) = Responder::promise();
         node.snapshot(outside, caller).expect("the node runs");
         node.monitor().tick(outside, Time::ZERO + TIMEOUT);
         let taken = second.wait(outside).expect("the caller gets a result");
-        assert_eq!(taken.expect("the disk has room").index, 2);
+        assert_eq!(taken.expect("the disk has space").index, 2);
     });
 }
 

@@ -121,7 +121,7 @@ impl Race {
             world.reached(if has_acted { ACTED } else { PENDING });
             match self.reset {
                 Reset::Message(message) => node.receive(outside, world.assume_sent(message)),
-                Reset::Write => node.disk_turn(outside).expect("it runs"),
+                Reset::Write => node.disk_iteration(outside).expect("it runs"),
             }
             // Loom also runs the other thread between these two critical sections.
             let after_reset = observe(world, node, outside);
@@ -141,10 +141,10 @@ fn advance(node: &NodeThreads, millis: u64) {
 }
 
 /// Advances the clock, and runs one iteration of the leader thread, which must have work by then.
-fn leader_turn_at(node: &NodeThreads, millis: u64) {
+fn run_leader_at(node: &NodeThreads, millis: u64) {
     advance(node, millis);
     let outside = &mut Outside::claim("leader");
-    node.leader_turn(outside).expect("it runs");
+    node.leader_iteration(outside).expect("it runs");
 }
 
 fn deliver(world: &World, node: &NodeThreads, message: Message) {
@@ -217,7 +217,7 @@ fn vote_requests(world: &World) -> Race {
 fn probe(world: &World) -> Race {
     let node = follower(world, NodeSpec::new(1, 3).pre_vote().checks_leader());
     // The first probe only tests the failure detector, so no heartbeat postpones it.
-    leader_turn_at(&node, 20);
+    run_leader_at(&node, 20);
     let mut next = heartbeat(2, 1, 1);
     if let Body::AppendEntries { beat, .. } = &mut next.body {
         beat.round = 1;
@@ -270,7 +270,7 @@ fn check_quorum(world: &World) -> Race {
 fn hung_write(world: &World) -> Race {
     let node = world.leader(NodeSpec::new(1, 3), 1);
     // The leader notices that its no-op is not durable, and allows ten election timeouts for that.
-    leader_turn_at(&node, 140);
+    run_leader_at(&node, 140);
     Race {
         node,
         deadline: 1140,

@@ -55,7 +55,7 @@ fn step_down(world: &World) {
 
     world.thread_with(&node, "apply", |_, node, outside| {
         // The node may have stopped.
-        let _ = node.apply_turn(outside);
+        let _ = node.apply_iteration(outside);
     });
     world.node_thread(&node, "leader");
     world.thread_with(&node, "events", |world, node, outside| {
@@ -69,7 +69,7 @@ fn step_down(world: &World) {
         });
 
         node.monitor().tick(outside, Time::from_millis(225));
-        let ballot = node.election_turn(outside, None).expect("it runs");
+        let ballot = node.election_iteration(outside, None).expect("it runs");
         node.receive(outside, world.vote(2, 3, 1));
         finish_election(node, outside, ballot.expect("it campaigns"));
         node.stop(outside, Stopped::Shutdown);

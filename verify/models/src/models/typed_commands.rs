@@ -174,15 +174,15 @@ impl<S: State + 'static> Leader<S> {
         self.node.receive(&mut Outside::claim("receiver"), stored);
         let outside = &mut Outside::claim("apply");
         while self.node.status(outside).applied_index < log.last().index {
-            self.node.apply_turn(outside).expect("the node runs");
+            self.node.apply_iteration(outside).expect("the node runs");
         }
         log.iter().map(|(_, entry)| entry.payload.clone()).collect()
     }
 
-    /// Like `apply_all`, and also delivers the replies, which takes another turn.
+    /// Like `apply_all`, and also delivers the replies, which takes another iteration.
     fn finish(&self) -> Vec<Payload> {
         let log = self.apply_all();
-        let delivered = self.node.apply_turn(&mut Outside::claim("apply"));
+        let delivered = self.node.apply_iteration(&mut Outside::claim("apply"));
         delivered.expect("the node runs");
         log
     }
@@ -269,11 +269,11 @@ fn unencodable(world: &World, has_files: bool) {
     let leader = Leader::of(world, Typed::new(Order::Paid), has_files);
     let command = leader.propose("caller", sealed(&Add(1)));
     world.thread_with(&leader.node, "apply", |_, node, outside| {
-        node.apply_turn(outside).expect("the node runs");
+        node.apply_iteration(outside).expect("the node runs");
     });
     if has_files {
         world.thread_with(&leader.node, "snapshot", |_, node, outside| {
-            node.snapshot_turn(outside).expect("the node runs");
+            node.snapshot_iteration(outside).expect("the node runs");
         });
     }
     world.thread_with(&leader.node, "operator", |world, node, outside| {

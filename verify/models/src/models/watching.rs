@@ -216,16 +216,16 @@ fn spurious(world: &World) {
         wait_on_the_lock(node, outside, "the stop", |state| state.stopped().is_some());
     });
     world.thread_with(&node, "leader", |_, node, outside| {
-        let turn = node.leader_turn(outside);
-        assert!(turn.is_err(), "there is no leader, so nothing is sent");
+        let iteration = node.leader_iteration(outside);
+        assert!(iteration.is_err(), "there is no leader, so nothing is sent");
     });
     world.thread_with(&node, "waker", |_, node, outside| {
         node.monitor().disturb(outside);
         node.stop(outside, Stopped::Shutdown);
     });
     world.thread_with(&node, "election", |_, node, outside| {
-        let turn = node.election_turn(outside, None);
-        assert!(turn.is_err(), "the deadline never passes");
+        let iteration = node.election_iteration(outside, None);
+        assert!(iteration.is_err(), "the deadline never passes");
     });
 }
 

@@ -124,7 +124,7 @@ impl Aftermath<'_> {
     /// storage keeps entries for lagging followers until the next snapshot.
     fn work(&mut self) {
         loop {
-            self.take_turns();
+            self.run_threads();
             let stalled = self.scene.member.host.take_stalled();
             if stalled.is_empty() {
                 return;
@@ -135,15 +135,15 @@ impl Aftermath<'_> {
                         .leader()
                         .map(|leader| leader.node.propose("later")),
                 );
-                self.take_turns();
+                self.run_threads();
                 drop(self.scene.member.node.snapshot_async().started());
-                self.take_turns();
+                self.run_threads();
             }
             stalled.iter().for_each(Thread::unpark);
         }
     }
 
-    fn take_turns(&mut self) {
+    fn run_threads(&mut self) {
         self.cluster.follow_clock(self.scene.member.id);
         self.cluster.has_sleepers = self.sides.iter().any(|side| side.task.is_blocked());
         self.cluster.refresh();

@@ -25,7 +25,7 @@ pub(super) enum Kind {
     /// The transport's failure detector reports that the leader's process has exited.
     Report,
     /// The named node thread has work, and runs one iteration of its loop.
-    Turn(&'static str),
+    Iteration(&'static str),
     /// The named node thread is idle. It sleeps until it gets work, and then runs one iteration.
     Sleep(&'static str),
     /// The model runs this function, for example to inject a fault. This is possible in any state.
@@ -97,15 +97,23 @@ pub(super) const EVENTS: &[Event] = &[
     message("Introduction", Cause::Join),
     event("end of a process", Kind::Report, Cause::LeaderSuspected),
     event(
-        "election turn",
-        Kind::Turn("election"),
+        "election iteration",
+        Kind::Iteration("election"),
         Cause::TransferToNode,
     ),
-    event("leader turn", Kind::Turn("leader"), Cause::State),
-    event("disk turn", Kind::Turn("disk"), Cause::Command),
-    event("apply turn", Kind::Turn("apply"), Cause::Command),
-    event("snapshot turn", Kind::Turn("snapshot"), Cause::Snapshot),
-    event("transfer turn", Kind::Turn("transfer"), Cause::State),
+    event("leader iteration", Kind::Iteration("leader"), Cause::State),
+    event("disk iteration", Kind::Iteration("disk"), Cause::Command),
+    event("apply iteration", Kind::Iteration("apply"), Cause::Command),
+    event(
+        "snapshot iteration",
+        Kind::Iteration("snapshot"),
+        Cause::Snapshot,
+    ),
+    event(
+        "transfer iteration",
+        Kind::Iteration("transfer"),
+        Cause::State,
+    ),
     sleep("idle election thread", "election"),
     sleep("idle leader thread", "leader"),
     sleep("idle disk thread", "disk"),
@@ -163,7 +171,7 @@ fn order(scene: &Scene) {
 pub(super) enum Ready {
     Message(Message),
     Report(ProcessCheck),
-    Turn(&'static str),
+    Iteration(&'static str),
     Act(fn(&Scene)),
 }
 
@@ -172,7 +180,7 @@ impl Ready {
         match self {
             Ready::Message(message) => scene.member.deliver(vec![message]),
             Ready::Report(check) => scene.member.report_end(check),
-            Ready::Turn(thread) => scene.member.turn(thread),
+            Ready::Iteration(thread) => scene.member.run_once(thread),
             Ready::Act(act) => act(scene),
         }
     }
@@ -184,7 +192,7 @@ impl Event {
         match self.kind {
             Kind::Message => "receiver",
             Kind::Report => "process checks",
-            Kind::Turn(thread) | Kind::Sleep(thread) => thread,
+            Kind::Iteration(thread) | Kind::Sleep(thread) => thread,
             Kind::Act(_) => "operator",
         }
     }
@@ -211,16 +219,16 @@ impl Event {
                 self.bring_about(cluster, id, &|cluster| cluster.has_report(id));
                 cluster.take_report(id).map(Ready::Report)
             }
-            Kind::Turn(thread) | Kind::Sleep(thread) if !member.is_reserved(thread) => {
-                let needs_work = matches!(self.kind, Kind::Turn(_));
+            Kind::Iteration(thread) | Kind::Sleep(thread) if !member.is_reserved(thread) => {
+                let needs_work = matches!(self.kind, Kind::Iteration(_));
                 if needs_work {
                     self.bring_about(cluster, id, &|cluster| cluster.has_work(id, thread));
                 }
                 let is_ready = cluster.has_work(id, thread) == needs_work;
                 is_ready.then(|| member.reserve(thread))?;
-                Some(Ready::Turn(thread))
+                Some(Ready::Iteration(thread))
             }
-            Kind::Turn(_) | Kind::Sleep(_) => None,
+            Kind::Iteration(_) | Kind::Sleep(_) => None,
             Kind::Act(act) => Some(Ready::Act(act)),
         }
     }
@@ -233,7 +241,7 @@ impl Event {
         let was_cut = link.map(|(from, to)| cluster.world.set_cut(from, to, true));
         cluster.refresh();
         let heartbeats = match self.cause {
-            // Six heartbeat intervals cover the longest election timeout, which is node 3's.
+            // Six heartbeat intervals cover the maximum election timeout, which is node 3's.
             _ if link.is_some() => 6,
             Cause::LeaderSuspected => 2,
             _ => 1,

@@ -119,7 +119,7 @@ impl Operation {
             Operation::Event(event) => {
                 matches!(
                     event.kind,
-                    Kind::Turn("disk" | "apply" | "snapshot" | "transfer")
+                    Kind::Iteration("disk" | "apply" | "snapshot" | "transfer")
                 )
             }
         }
@@ -146,9 +146,9 @@ impl Operation {
         matches!(self, Operation::Call(call, _) if call.can_sleep && has_role)
     }
 
-    fn is_turn(self) -> bool {
-        let is_turn = |kind| matches!(kind, Kind::Turn(_) | Kind::Sleep(_));
-        matches!(self, Operation::Event(event) if is_turn(event.kind))
+    fn is_iteration(self) -> bool {
+        let is_iteration = |kind| matches!(kind, Kind::Iteration(_) | Kind::Sleep(_));
+        matches!(self, Operation::Event(event) if is_iteration(event.kind))
     }
 
     fn is_act(self) -> bool {
@@ -167,13 +167,13 @@ impl Part {
             Part::Events => Operation::events().collect(),
             Part::StalledReads => all.filter(|op| op.uses_disk()).collect(),
             // In the three wake-up searches, the model's main thread does the work of all node
-            // threads, so their loop iterations (turns) are not offered as racing operations.
+            // threads, so their loop iterations are not offered as racing operations.
             Part::WakeUps => {
                 let suits = |op: &Operation| op.is_event() || op.can_sleep(state);
-                all.filter(|op| suits(op) && !op.is_turn()).collect()
+                all.filter(|op| suits(op) && !op.is_iteration()).collect()
             }
             Part::Sleepers => all.filter(|op| op.can_sleep(state)).collect(),
-            Part::Woken => (all.filter(|op| op.is_usual(state) && !op.is_turn())).collect(),
+            Part::Woken => (all.filter(|op| op.is_usual(state) && !op.is_iteration())).collect(),
             Part::Progress | Part::Commands => {
                 (all.filter(|op| op.is_usual(state) && op.begins_work())).collect()
             }
@@ -259,7 +259,8 @@ pub(super) fn run(world: &World, state: &'static State, part: Part) {
             None => return end_without_a_pair(cluster, &scene),
         },
     };
-    let has_stood_still = matches!(first_ready, Some(Ready::Turn(_))) && time < scene.member.now();
+    let has_stood_still =
+        matches!(first_ready, Some(Ready::Iteration(_))) && time < scene.member.now();
     let loses = |op: &Operation| matches!(op, Operation::Event(event) if event.needs_losses());
     let losses = [first, second].into_iter().filter(loses).count() + scene.record().isolated.len();
     // The setup itself counts as a fault if it held back a node thread while time passed, or if it

@@ -78,7 +78,7 @@ impl Scene {
             member: cluster.member(id).clone(),
             peer: if id == 2 { 1 } else { 2 },
             far: if id == 3 { 1 } else { 3 },
-            learner: cluster.founders + 1,
+            learner: cluster.initial_size + 1,
             session: session.expect("every starting state has a session").0,
             record: Mutex::default(),
         })

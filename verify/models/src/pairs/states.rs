@@ -298,7 +298,7 @@ fn hang(cluster: &mut Cluster, scene: &Scene) {
     cluster.work_until(|cluster| cluster.has_work(member.id, "disk"));
     member.reserve("disk");
     member.host.hang();
-    checker::spawn("disk", move || member.turn("disk"));
+    checker::spawn("disk", move || member.run_once("disk"));
     checker::yield_now();
     assert!(scene.member.host.is_hung(), "the disk thread writes");
 }

@@ -250,7 +250,7 @@ fn failure_at_any_step(world: &World) {
     let injected = trial.choose_failure();
     let _injected_panic = catch_unwind(AssertUnwindSafe(|| {
         if state.is_check_due() {
-            member.turn("transfer");
+            member.run_once("transfer");
             trial.cluster.refresh();
         }
         trial.run(|| task.has_ended() && injected.get().is_none());
@@ -306,7 +306,7 @@ fn race_with_failure(world: &World) {
     member.host.fail_after(0, failure);
     let node = member.node.clone();
     let racers: [race::Racer; 2] = [
-        (thread, Box::new(move || member.turn(thread))),
+        (thread, Box::new(move || member.run_once(thread))),
         ("caller", Box::new(move || task.wake())),
     ];
     race::run(world, &[node.internals()], racers);

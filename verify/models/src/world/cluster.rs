@@ -1,5 +1,5 @@
 //! Runs a whole cluster on one thread. Instead of spawning each node's background threads, it runs
-//! their loops itself, one iteration (*turn*) at a time.
+//! their loops itself, one iteration at a time.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::checker;
 
 /// The maximum number of steps (loop iterations and deliveries) without the clock advancing. No
 /// event causes this much work, so reaching the limit indicates a livelock.
-const MAX_TURNS: usize = 500;
+const MAX_ITERATIONS: usize = 500;
 
 /// A node of the cluster, with its fake environment and the state of its threads' loops.
 #[derive(Clone)]
@@ -27,8 +27,8 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    fn start(id: u64, host: Host, founders: u64) -> Member {
-        Member::over(id, host.assemble(founders), host)
+    fn start(id: u64, host: Host, initial_size: u64) -> Member {
+        Member::over(id, host.assemble(initial_size), host)
     }
 
     pub(super) fn over(id: u64, threads: Arc<NodeThreads>, host: Host) -> Member {
@@ -56,7 +56,7 @@ impl Member {
     /// Runs one loop iteration of the node thread named `thread`, and undoes any `reserve` call for
     /// it. `loops` is not locked during the iteration, so the node's other threads can run
     /// concurrently.
-    pub(crate) fn turn(&self, thread: &'static str) {
+    pub(crate) fn run_once(&self, thread: &'static str) {
         let exchange = |own: &mut Loops| match thread {
             "election" => std::mem::swap(&mut own.ballot, &mut self.loops().ballot),
             "transfer" => std::mem::swap(&mut own.open, &mut self.loops().open),
@@ -64,7 +64,7 @@ impl Member {
         };
         let mut own = Loops::default();
         exchange(&mut own);
-        own.turn(thread, &self.threads);
+        own.run_once(thread, &self.threads);
         exchange(&mut own);
         self.release(thread);
     }
@@ -130,7 +130,7 @@ pub(crate) struct Cluster {
     /// those threads against the step that woke them.
     pub(crate) before_sleepers: Option<Box<dyn FnMut() + Send>>,
     /// The number of initial members, which bootstrapped the cluster.
-    pub(crate) founders: u64,
+    pub(crate) initial_size: u64,
     due: Vec<Due>,
     in_transit: Vec<Message>,
     /// Undelivered failure detector results, as (ID of the probing node, probe). Each of these
@@ -147,7 +147,7 @@ impl Cluster {
         cluster
     }
 
-    pub(super) fn of(world: &World, members: Vec<Member>, founders: u64) -> Cluster {
+    pub(super) fn of(world: &World, members: Vec<Member>, initial_size: u64) -> Cluster {
         Cluster {
             world: world.clone(),
             due: vec![Due::default(); members.len()],
@@ -157,7 +157,7 @@ impl Cluster {
             nearest: None,
             has_sleepers: false,
             before_sleepers: None,
-            founders,
+            initial_size,
             in_transit: Vec::new(),
             reports: Vec::new(),
         }
@@ -175,7 +175,7 @@ impl Cluster {
     /// Starts a new node and asks `leader` to add it as a learner, without waiting for the result.
     pub(crate) fn join(&mut self, leader: u64) {
         let id = self.members.len() as u64 + 1;
-        let member = Member::start(id, Host::new(&self.world, id), self.founders);
+        let member = Member::start(id, Host::new(&self.world, id), self.initial_size);
         member.tick(self.member(leader).now().since(Time::ZERO));
         self.members.push(member);
         self.due.push(Due::default());
@@ -211,7 +211,7 @@ impl Cluster {
     /// Restarts a stopped node from its disk, without resetting its clock.
     pub(crate) fn restart(&mut self, id: u64) {
         let (at, host) = (id as usize - 1, self.member(id).host.restarted());
-        self.members[at] = Member::start(id, host, self.founders);
+        self.members[at] = Member::start(id, host, self.initial_size);
         self.members[at].tick(Duration::ZERO);
         self.collect(at);
     }
@@ -275,7 +275,7 @@ impl Cluster {
     /// Delivers messages and runs the nodes' threads until `done` holds or all nodes are idle.
     /// Returns whether `done` holds.
     pub(crate) fn work_until(&mut self, done: impl Fn(&Cluster) -> bool) -> bool {
-        for _ in 0..MAX_TURNS {
+        for _ in 0..MAX_ITERATIONS {
             if done(self) {
                 return true;
             }
@@ -283,7 +283,7 @@ impl Cluster {
                 return false;
             }
         }
-        panic!("the nodes still have work after {MAX_TURNS} turns in which no time has passed");
+        panic!("the nodes still have work after {MAX_ITERATIONS} iterations at the same instant");
     }
 
     /// Runs one loop iteration of a node thread, or else delivers one batch of messages or one
@@ -292,8 +292,8 @@ impl Cluster {
         let is_near =
             |message: &&Message| [Some(message.from), Some(message.to)].contains(&self.nearest);
         let near = self.in_transit.iter().find(is_near);
-        if let Some((at, thread)) = self.next_turn() {
-            self.members[at].turn(thread);
+        if let Some((at, thread)) = self.next_iteration() {
+            self.members[at].run_once(thread);
             self.collect(at);
         } else if let Some(first) = near.or(self.in_transit.first()) {
             self.deliver_to(first.to, first.term);
@@ -312,7 +312,7 @@ impl Cluster {
     /// Whether no node has work and no message is in transit.
     pub(super) fn is_idle(&self) -> bool {
         let has_ballot = |member: &Member| member.loops().ballot.is_some();
-        let has_work = self.next_turn().is_some() || self.members.iter().any(has_ballot);
+        let has_work = self.next_iteration().is_some() || self.members.iter().any(has_ballot);
         !has_work && self.in_transit.is_empty() && self.reports.is_empty()
     }
 
@@ -397,7 +397,7 @@ impl Cluster {
         self.pass(Duration::ZERO);
     }
 
-    fn next_turn(&self) -> Option<(usize, &'static str)> {
+    fn next_iteration(&self) -> Option<(usize, &'static str)> {
         self.members.iter().enumerate().find_map(|(at, member)| {
             let thread = self.threads_with_work(at).find(|thread| {
                 self.apart != Some((member.id, thread)) && !member.is_reserved(thread)

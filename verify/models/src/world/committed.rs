@@ -49,7 +49,7 @@ impl World {
         changes
             .last()
             .or(founders)
-            .expect("node 1 is a founder")
+            .expect("node 1 is an initial member")
             .clone()
     }
 }

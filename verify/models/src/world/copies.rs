@@ -38,7 +38,7 @@ struct Image {
     /// A dummy `Raft` with a pending apply job. [`Host::continue_with`] needs it to get access to a
     /// node's state machine.
     with_job: Raft,
-    founders: u64,
+    initial_size: u64,
     now: Time,
 }
 
@@ -89,7 +89,7 @@ impl Image {
             facts,
             with_job: with_job(&nodes[0]),
             nodes,
-            founders: cluster.founders,
+            initial_size: cluster.initial_size,
             now: cluster.member(1).now(),
         }
     }
@@ -117,7 +117,7 @@ impl Image {
             Member::over(number, threads, host)
         };
         let members = self.nodes.iter().map(member).collect();
-        let mut cluster = Cluster::of(world, members, self.founders);
+        let mut cluster = Cluster::of(world, members, self.initial_size);
         cluster.tick(self.now.since(Time::ZERO));
         cluster
     }

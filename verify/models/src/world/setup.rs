@@ -16,7 +16,7 @@ impl World {
     pub(crate) fn candidate(&self, spec: NodeSpec) -> (Arc<NodeThreads>, Ballot) {
         let (node, outside) = (self.node(spec), &mut Outside::claim("election"));
         node.monitor().tick(outside, DEADLINE);
-        let ballot = node.election_turn(outside, None);
+        let ballot = node.election_iteration(outside, None);
         (node, ballot.expect("it runs").expect("it campaigns"))
     }
 
@@ -38,9 +38,9 @@ impl World {
     pub(crate) fn settled_leader(&self) -> Arc<NodeThreads> {
         let node = self.leader(NodeSpec::new(1, 3), 1);
         let outside = &mut Outside::claim("disk");
-        node.disk_turn(outside).expect("it runs");
+        node.disk_iteration(outside).expect("it runs");
         node.receive(outside, self.acknowledged(2, 1, 1, 1));
-        node.apply_turn(outside).expect("it runs");
+        node.apply_iteration(outside).expect("it runs");
         node
     }
 
@@ -182,13 +182,13 @@ pub(crate) fn run_loop(node: &NodeThreads, outside: &mut Outside, thread: &str) 
 pub(crate) fn finish_election(node: &NodeThreads, outside: &mut Outside, ballot: Ballot) {
     let mut next = Some(ballot);
     while next.is_some() {
-        next = node.election_turn(outside, next).unwrap_or(None);
+        next = node.election_iteration(outside, next).unwrap_or(None);
     }
 }
 
 /// Waits for the next campaign and finishes it. Returns false if none begins.
 pub(crate) fn run_election(node: &NodeThreads, outside: &mut Outside) -> bool {
-    let Ok(Some(ballot)) = node.election_turn(outside, None) else {
+    let Ok(Some(ballot)) = node.election_iteration(outside, None) else {
         return false;
     };
     finish_election(node, outside, ballot);

@@ -12,8 +12,8 @@ use biglock::lock::{Outside, Promise, promise};
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     loop {
-        let (alarm, woken) = promise();
-        let waker = Arc::new(Alarm(Mutex::new(Some(alarm)))).into();
+        let (sender, woken) = promise();
+        let waker = Arc::new(OneshotWaker(Mutex::new(Some(sender)))).into();
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
             Poll::Ready(result) => return result,
             Poll::Pending => woken.wait(&Outside::caller()),
@@ -21,13 +21,13 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-struct Alarm(Mutex<Option<Promise<()>>>);
+struct OneshotWaker(Mutex<Option<Promise<()>>>);
 
-impl Wake for Alarm {
+impl Wake for OneshotWaker {
     fn wake(self: Arc<Self>) {
-        let alarm = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let sender = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         // Dropping the sender of the oneshot channel wakes the thread in `block_on`.
-        drop(alarm);
+        drop(sender);
     }
 }
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::code;
 
 /// The directories whose source a planted bug can change.
-const FOLDERS: [&str; 3] = ["core", "net-udp", "verify"];
+const DIRECTORIES: [&str; 3] = ["core", "net-udp", "verify"];
 
 /// The Rust files and manifests of a tree, as they were when it was read.
 #[derive(Debug)]
@@ -48,9 +48,9 @@ impl Source {
     /// If a file cannot be read.
     pub fn read(root: &Path) -> Result<Source, String> {
         let mut files = Vec::new();
-        for folder in FOLDERS.map(Path::new) {
-            if root.join(folder).is_dir() {
-                read_folder(root, folder, &mut files)?;
+        for dir in DIRECTORIES.map(Path::new) {
+            if root.join(dir).is_dir() {
+                read_dir(root, dir, &mut files)?;
             }
         }
         files.sort();
@@ -111,16 +111,16 @@ pub(super) fn is_test(path: &Path) -> bool {
     parts.any(|part| part == "tests" || part == "tests.rs" || part == "examples")
 }
 
-fn read_folder(root: &Path, folder: &Path, all: &mut Vec<(PathBuf, String)>) -> Result<(), String> {
+fn read_dir(root: &Path, dir: &Path, all: &mut Vec<(PathBuf, String)>) -> Result<(), String> {
     let wrong = |path: &Path, e: io::Error| format!("{}: {e}", root.join(path).display());
-    for entry in fs::read_dir(root.join(folder)).map_err(|e| wrong(folder, e))? {
-        let entry = entry.map_err(|e| wrong(folder, e))?;
-        let (name, path) = (entry.file_name(), folder.join(entry.file_name()));
+    for entry in fs::read_dir(root.join(dir)).map_err(|e| wrong(dir, e))? {
+        let entry = entry.map_err(|e| wrong(dir, e))?;
+        let (name, path) = (entry.file_name(), dir.join(entry.file_name()));
         if name == "target" || name.as_encoded_bytes().starts_with(b".") {
             continue;
         }
         if entry.path().is_dir() {
-            read_folder(root, &path, all)?;
+            read_dir(root, &path, all)?;
         } else if name == "Cargo.toml" || path.extension().is_some_and(|ext| ext == "rs") {
             let text = fs::read_to_string(entry.path()).map_err(|e| wrong(&path, e))?;
             all.push((path, text));

@@ -94,7 +94,7 @@ fn only_the_pages_of_the_course_have_a_diagram_and_its_data() {
         assert_eq!(text, wanted, "{}: {again}", bug.id);
         kept.extend(by.is_drawn().then(|| bug.diagram_file()));
     }
-    let files = crate::folder::list(&root().join("verify/bugs/drawings"), &["json"]).unwrap();
+    let files = crate::dir::list(&root().join("verify/bugs/drawings"), &["json"]).unwrap();
     kept.sort();
     assert_eq!(files, kept, "a drawing of no page");
 }
@@ -144,8 +144,8 @@ fn a_diagram_of_another_check_names_that_check() {
 const EMPTY_PAGE: &str = "# X1: x\n\n| found by | the model `m` |\n| says | s |\n\n```diff\n```\n";
 
 /// Writes a page without a diagram. Returns a function that reads the page.
-fn empty_page(folder: &Path) -> impl Fn() -> Bug {
-    let page = folder.join("X1-x.md");
+fn empty_page(dir: &Path) -> impl Fn() -> Bug {
+    let page = dir.join("X1-x.md");
     fs::write(&page, EMPTY_PAGE).unwrap();
     move || {
         let mut bug = Bug::parse(&page, &fs::read_to_string(&page).unwrap()).unwrap();
@@ -156,8 +156,8 @@ fn empty_page(folder: &Path) -> impl Fn() -> Bug {
 
 #[test]
 fn the_data_of_a_diagram_is_stored_and_removed_with_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let read = empty_page(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let read = empty_page(dir.path());
     let drawing = Diagram::new(Vec::new(), Story::Threads(Vec::new()), "s");
     let mut new = StoredDiagram {
         by: Check::Model("m".into()),
@@ -179,8 +179,8 @@ fn the_data_of_a_diagram_is_stored_and_removed_with_it() {
 
 #[test]
 fn a_page_is_drawn_again_from_its_data() {
-    let folder = tempfile::tempdir().unwrap();
-    let read = empty_page(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let read = empty_page(dir.path());
     assert!(!read().redraw().unwrap(), "there is no diagram");
     let drawing = Diagram::new(vec!["one".into()], Story::Threads(Vec::new()), "it broke");
     let old = StoredDiagram {

@@ -200,7 +200,7 @@ fn a_quote_may_come_from_the_diagram() {
 #[test]
 fn closing_sentences_contain_no_rust_syntax() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let files = crate::folder::list(&root.join("verify/bugs/drawings"), &["json"]).unwrap();
+    let files = crate::dir::list(&root.join("verify/bugs/drawings"), &["json"]).unwrap();
     let mut read = 0;
     for path in files {
         let drawing: Diagram = serde_json::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
@@ -228,7 +228,7 @@ fn closing_sentences_contain_no_rust_syntax() {
 fn every_sentence_is_for_a_message_of_the_source() {
     fn add(path: &Path, all: &mut String) {
         if path.is_dir() {
-            for path in crate::folder::list(path, &["rs"]).unwrap() {
+            for path in crate::dir::list(path, &["rs"]).unwrap() {
                 add(&path, all);
             }
         } else {

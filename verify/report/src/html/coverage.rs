@@ -5,8 +5,8 @@ use std::path::Path;
 
 use maud::{Html, html};
 
+use super::bug_list;
 use super::elements::{linked, markdown};
-use super::known_bugs;
 use super::scope::{Scope, not_run};
 use crate::output::words::{many, thousands};
 use crate::table::ModelRow;
@@ -73,7 +73,7 @@ fn rule(entry: &Entry<'_>, scope: &Scope) -> Html {
                 }
             }
             @if !entry.rule.bugs.is_empty() {
-                p { "Planted bugs that break this rule, which the checks must find: " (known_bugs::named(&entry.rule.bugs, scope)) "." }
+                p { "Planted bugs that break this rule, which the checks must find: " (bug_list::named(&entry.rule.bugs, scope)) "." }
             }
             @if !entry.rule.tests.is_empty() {
                 p { "Tests: "

@@ -4,7 +4,7 @@ use maud::{Html, html};
 
 use super::elements::{linked, page, plain, shown};
 use super::scope::{Scope, not_run};
-use super::{coverage, known_bugs};
+use super::{bug_list, coverage};
 use crate::output::words::{many, that_hold, thousands};
 use crate::table::{Extent, ModelRow, Searched, summary};
 
@@ -85,7 +85,7 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
             @for row in found { (was_found(row)) }
         }
         (coverage::by_rule(rows, scope))
-        (known_bugs::all(rows, scope))
+        (bug_list::all(rows, scope))
         (coverage::unchecked(rows, scope))
     };
     page("Biglock: results of the checks", body)

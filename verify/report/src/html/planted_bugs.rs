@@ -2,8 +2,8 @@
 
 use maud::{Html, html};
 
+use super::bug_list::{self, entry};
 use super::elements::{linked, page as whole, shown};
-use super::known_bugs::{self, entry};
 use super::scope::{Scope, not_run};
 use crate::catalogue::Bug;
 use crate::diagram::Diagram;
@@ -72,9 +72,9 @@ fn article(id: &str, row: &BugRow, bug: &Bug, open: bool) -> Html {
         }
         // If this check produced no SVG, fall back to the bug's stored diagram, which may come from
         // another check.
-        @if row.drawing.is_none() && known_bugs::drawing(bug).is_some() { (known_bugs::happens(id, bug)) }
+        @if row.drawing.is_none() && bug_list::drawing(bug).is_some() { (bug_list::happens(id, bug)) }
     };
-    let drawn = row.drawing.as_ref().or(known_bugs::drawing(bug));
+    let drawn = row.drawing.as_ref().or(bug_list::drawing(bug));
     let wide = drawn.is_some_and(Diagram::is_wide);
     entry(
         bug,
@@ -89,7 +89,7 @@ fn article(id: &str, row: &BugRow, bug: &Bug, open: bool) -> Html {
 /// Describes which kind of check found the bug, and after how many executions or states.
 fn how(row: &BugRow) -> String {
     let count = row.searched.count();
-    let by = known_bugs::by(&row.level);
+    let by = bug_list::by(&row.level);
     match (&row.level[..], row.searched) {
         (_, Searched::States { .. }) => format!("{by}, after {}", many(count, "state")),
         ("threads", _) if count > 0 => format!("{by}, in execution {}", thousands(count)),

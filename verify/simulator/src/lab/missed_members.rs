@@ -22,7 +22,7 @@ const FOURTH: NodeId = NodeId(4);
 /// The newcomer's minimum election timeout. Each node's maximum is twice its minimum.
 const TIMEOUT: Duration = Duration::from_millis(240);
 
-/// The time allowed for an election: twelve of the newcomer's longest timeouts, which backoff
+/// The time allowed for an election: twelve of the newcomer's maximum timeouts, which backoff
 /// lengthens eightfold. Up to one campaign in six fails because it overlaps with one of the lagging
 /// voter's.
 const LIMIT: Duration = TIMEOUT.saturating_mul(2 * 8 * 12);
@@ -182,7 +182,7 @@ impl Cell {
             return FOURTH;
         }
         sim.crash(THIRD);
-        sim.context.checks.invariants.cluster.replace_folder(THIRD);
+        sim.context.checks.invariants.cluster.replace_dir(THIRD);
         let machine = sim.machines.get_mut(&THIRD).expect("it exists");
         (machine.disk, machine.settings.members) = (new_disk(StorageId(33)), Members::default());
         sim.start(THIRD);

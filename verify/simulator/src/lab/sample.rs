@@ -21,7 +21,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("swarm::service_versions", 20),
     ("swarm::safety_holds_under_random_schedules", 10),
     ("holes::the_leaders_disk_stalls", 3),
-    ("holes::snapshots_in_many_pieces", 3),
+    ("holes::snapshots_in_many_chunks", 3),
     // Skipped, because the swarm tests above cover the same behaviour in less time.
     ("swarm::goals_are_reached", 0),
     ("kv::", 0),

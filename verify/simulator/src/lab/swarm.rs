@@ -267,7 +267,7 @@ pub fn an_old_copy_is_expelled(seed: u64) {
     swarm.sim.start(id);
     swarm.expect(
         TIMEOUT * 4,
-        "an old copy of a folder is not expelled",
+        "an old copy of a directory is not expelled",
         |sim| {
             let registry = sim.raft(leader).and_then(Raft::registry);
             registry.is_some_and(|registry| registry.folders[&id] == Some(StorageId::LOST))

@@ -26,11 +26,11 @@ impl Machine {
             }
         }
         let loaded = real.load(&self.settings);
-        let no_room = ErrorKind::StorageFull.to_string();
+        let no_space = ErrorKind::StorageFull.to_string();
         if self.disk.is_full()
             && loaded
                 .as_ref()
-                .is_err_and(|why| why.to_string().contains(&no_room))
+                .is_err_and(|why| why.to_string().contains(&no_space))
         {
             // A start may fail on a full disk. Do what the manual tells the operator to do: free
             // some space and start again.
@@ -43,14 +43,14 @@ impl Machine {
             loaded.unwrap_or_else(|why| panic!("{id} could not restart with its data: {why}"));
         real.check_loaded(id, &self.disk.inspect(Stored::clone), &loaded);
         context.reaches(Reached::TornWrite, real.storage().dropped().is_some());
-        context.reaches(Reached::StartOnFullDisk, real.folder.room() == Some(0));
+        context.reaches(Reached::StartOnFullDisk, real.dir.space() == Some(0));
         self.disk.set_stored(loaded);
     }
 
     fn interrupt_opening(&self, context: &mut Context, real: &mut RealDisk) {
         real.let_fsyncs_fail(context.random.u8(..4) == 0);
         let states = real
-            .folder
+            .dir
             .clone()
             .states_during(|| drop(real.load(&self.settings)));
         real.crash(states, context.random.bool());
@@ -67,7 +67,7 @@ impl Machine {
         if context.random.u8(..4) == 0 {
             real.let_fsyncs_fail(true);
         }
-        let states = real.folder.clone().states_during(|| {
+        let states = real.dir.clone().states_during(|| {
             let Some(mut node) = self.node.take() else {
                 return;
             };

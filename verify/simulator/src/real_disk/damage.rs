@@ -1,7 +1,7 @@
 //! Chooses where to damage the files of a directory.
 
 use biglock::Position;
-use biglock_doubles::disk::Folder;
+use biglock_doubles::disk::Directory;
 
 use super::RealDisk;
 
@@ -12,7 +12,7 @@ type Place = (usize, usize);
 impl RealDisk {
     /// The names of the log segments and the complete snapshots, in ascending order.
     pub(super) fn data_files(&self) -> Vec<String> {
-        let mut names = self.folder.names().unwrap_or_default();
+        let mut names = self.dir.names().unwrap_or_default();
         names.retain(|name| name.ends_with(".biglock") && !name.starts_with("identity"));
         names
     }
@@ -30,7 +30,7 @@ impl RealDisk {
         let offset = self
             .last_offset(&name)
             .saturating_sub(self.random.usize(..100));
-        (self.folder.file(&name).expect("it was listed"), offset)
+        (self.dir.file(&name).expect("it was listed"), offset)
     }
 
     /// Picks a random byte in the snapshot that ends at `last`. Returns `None` if it has no file.
@@ -46,17 +46,17 @@ impl RealDisk {
             .data_files()
             .into_iter()
             .find(|name| index(name) == Some(last.index))?;
-        Some((self.folder.file(&name)?, self.any_offset(&name)))
+        Some((self.dir.file(&name)?, self.any_offset(&name)))
     }
 
     /// Deletes, truncates or corrupts a segment or a snapshot, and returns its name.
     pub(super) fn damage_a_file(&mut self) -> String {
         let names = self.data_files();
         let name = self.random.choice(names).expect("there is a segment");
-        let (offset, mut content) = (self.any_offset(&name), self.folder.content(&name));
+        let (offset, mut content) = (self.any_offset(&name), self.dir.content(&name));
         match self.random.u8(..6) {
             0 => {
-                self.folder.remove(&name).expect("the file exists");
+                self.dir.remove(&name).expect("the file exists");
                 return name;
             }
             1 => content.truncate(offset),
@@ -66,7 +66,7 @@ impl RealDisk {
                 .for_each(|byte| *byte = 0),
             _ => content[offset] ^= 1,
         }
-        self.folder.put(&name, &content);
+        self.dir.put(&name, &content);
         name
     }
 
@@ -77,7 +77,7 @@ impl RealDisk {
 
     /// The offset of the last byte before the zeros that pad a file.
     fn last_offset(&self, name: &str) -> usize {
-        let content = self.folder.content(name);
+        let content = self.dir.content(name);
         content.iter().rposition(|byte| *byte != 0).unwrap_or(0)
     }
 }

@@ -41,8 +41,8 @@ impl RealDisk {
             let lacks_snapshot = is_snapshot_damaged || acknowledged.snapshot.is_none();
             why.contains("it is of format") || (lacks_snapshot && why.contains("use a backup"))
         };
-        let folder = Arc::new(disk.folder.clone());
-        let report = match salvage_in(folder, Path::new("copy"), id, self.sizes) {
+        let dir = Arc::new(disk.dir.clone());
+        let report = match salvage_in(dir, Path::new("copy"), id, self.sizes) {
             Ok(report) => report,
             Err(why) if with_damage && may_refuse(why.to_string()) => return None,
             Err(why) => panic!("{what} fails: {why}"),
@@ -93,13 +93,13 @@ impl RealDisk {
 
     /// Copies the files that `biglock recover` copies.
     fn copy(&mut self) -> RealDisk {
-        let folder = FakeDisk::with_seed(self.random.u64(..));
-        let numbers = Some("biglock.writes").filter(|name| self.folder.file(name).is_some());
+        let dir = FakeDisk::with_seed(self.random.u64(..));
+        let numbers = Some("biglock.writes").filter(|name| self.dir.file(name).is_some());
         for name in self.data_files().iter().map(String::as_str).chain(numbers) {
-            folder.put(name, &self.folder.content(name));
+            dir.put(name, &self.dir.content(name));
         }
         RealDisk {
-            folder,
+            dir,
             sizes: self.sizes,
             ..RealDisk::new(self.random.fork())
         }
@@ -142,8 +142,8 @@ impl SalvagedCopy {
             ..
         } = self;
         stored.identity = disk.storage().identity(&outside())?;
-        let folder = stored.identity.as_ref().expect("it has an identity").folder;
-        let batch = only_member(&stored, None, (id, folder), Default::default());
+        let dir = stored.identity.as_ref().expect("it has an identity").folder;
+        let batch = only_member(&stored, None, (id, dir), Default::default());
         disk.held = original.held.clone();
         disk.record(stored);
         disk.write(&batch)?;

@@ -138,7 +138,7 @@ impl Caller {
 
     fn make_call(&mut self) {
         let (plan, slot) = (self.plan.clone(), self.random.usize(1..SLOTS));
-        // The estimate of a node's room does not cover the replies that its sessions store.
+        // The estimate of a node's space does not cover the replies that its sessions store.
         let reply = self.size().min(plan.disk.map_or(MIB, |_| 4000));
         let (action, padding) = match self.random.u8(..16) {
             _ if self.random.f64() < plan.timers => {

@@ -100,8 +100,11 @@ impl Run {
     /// Replaces one node at a time. One of the initial members stays, so that every client knows
     /// the address of a member.
     fn replace(&mut self, old: u64, nodes: u64) {
-        let (founders, new) = (self.caller.plan.founders, self.caller.board().last_node + 1);
-        if nodes == founders && new < 2 * founders {
+        let (initial_size, new) = (
+            self.caller.plan.initial_size,
+            self.caller.board().last_node + 1,
+        );
+        if nodes == initial_size && new < 2 * initial_size {
             self.caller.board().last_node = new;
             self.start_node(new);
             self.caller.fork().spawn(move |it| it.replace(old, new));

@@ -11,7 +11,7 @@ pub(super) const MIB: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct Plan {
-    pub(super) founders: u64,
+    pub(super) initial_size: u64,
     pub(super) has_keys: bool,
     pub(super) has_leases: bool,
     pub(super) max_datagram: usize,
@@ -53,7 +53,7 @@ impl Plan {
         let disk = random.bool().then(|| random.usize(8 * MIB..12 * MIB));
         let has_burst = disk.is_none() && random.u8(..8) == 0;
         let mut plan = Plan {
-            founders: pick(random, &[1, 3, 3, 3, 3, 5]),
+            initial_size: pick(random, &[1, 3, 3, 3, 3, 5]),
             has_keys: random.u8(..4) > 0,
             has_leases: random.u8(..4) == 0,
             max_datagram: pick(random, &[1200, 8900, 60_000]),

@@ -325,7 +325,7 @@ impl Testbed {
     }
 
     pub fn after(&mut self, wait: Duration, change: impl FnOnce(&mut Testbed) + 'static) {
-        self.site.set_alarm(wait, self.changes.len());
+        self.site.set_timer(wait, self.changes.len());
         self.changes.push(Some(Box::new(change)));
     }
 
@@ -378,7 +378,7 @@ impl Scenario for Testbed {
         self.route(datagram);
     }
 
-    fn on_alarm(&mut self, number: usize) {
+    fn on_timer(&mut self, number: usize) {
         self.changes[number].take().unwrap()(self);
     }
 }

@@ -80,10 +80,10 @@ fn run(arguments: &Arguments) -> Result<ExitCode, String> {
 /// Saves the output of a failed run, and returns the file's path. The file is in a directory such
 /// as `target/debug/failed`, so `cargo clean` deletes it.
 fn keep(test: &Test, run: u64, output: &[u8]) -> io::Result<PathBuf> {
-    let folder = test.program.parent().and_then(Path::parent);
-    let folder = folder.unwrap_or(Path::new("")).join("failed");
-    fs::create_dir_all(&folder)?;
-    let file = folder.join(format!("{}-{run}.txt", test.name.replace("::", "-")));
+    let dir = test.program.parent().and_then(Path::parent);
+    let dir = dir.unwrap_or(Path::new("")).join("failed");
+    fs::create_dir_all(&dir)?;
+    let file = dir.join(format!("{}-{run}.txt", test.name.replace("::", "-")));
     fs::write(&file, output).map(|()| file)
 }
 

@@ -11,7 +11,7 @@ use crate::arguments::Arguments;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Test {
     /// The directory of the test's package, which is the test's working directory.
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// The path of the test binary.
     pub program: PathBuf,
     /// The test's full name, including its module path.
@@ -25,14 +25,10 @@ pub struct Test {
 pub fn find(arguments: &Arguments) -> Result<Vec<Test>, String> {
     let programs = compile(&arguments.cargo)?;
     let mut all = Vec::new();
-    for (folder, program) in programs {
+    for (dir, program) in programs {
         for name in runnable_names(&program)? {
-            let (folder, program) = (folder.clone(), program.clone());
-            all.push(Test {
-                folder,
-                program,
-                name,
-            });
+            let (dir, program) = (dir.clone(), program.clone());
+            all.push(Test { dir, program, name });
         }
     }
     let fits = |test: &&Test| test.name.contains(&arguments.filter);

@@ -64,7 +64,7 @@ pub fn repeat(
     (sender, events): (Sender<Event>, Receiver<Event>),
     mut show: impl FnMut(u64),
 ) -> Result<Ended, String> {
-    let outputs = Folder::new()?;
+    let outputs = Directory::new()?;
     let (processes, next) = (Processes::default(), AtomicU64::new(0));
     let all = runs * tests.len() as u64;
     let at_once = thread::available_parallelism().map_or(1, usize::from);
@@ -142,9 +142,9 @@ fn run_once(
     let mut command = Command::new(&test.program);
     command
         .args(["--exact", &test.name])
-        .current_dir(&test.folder)
+        .current_dir(&test.dir)
         // Set this as `cargo test` would. The inherited value points to this tool's own package.
-        .env("CARGO_MANIFEST_DIR", &test.folder);
+        .env("CARGO_MANIFEST_DIR", &test.dir);
     // The simulator's tests are deterministic, so give each run a different seed, unless the user
     // has chosen the seeds.
     let chosen = |name| std::env::var_os(name).is_some();
@@ -158,21 +158,21 @@ fn run_once(
 
 /// A temporary directory for the tests' output files. Pipes would not work: a test may leave behind
 /// a process that keeps the pipe open, and reading to the end would then block.
-struct Folder(PathBuf);
+struct Directory(PathBuf);
 
-impl Folder {
-    fn new() -> Result<Folder, String> {
+impl Directory {
+    fn new() -> Result<Directory, String> {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let (process, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let folder = std::env::temp_dir().join(format!("biglock-many-{process}-{number}"));
-        match fs::create_dir(&folder) {
-            Ok(()) => Ok(Folder(folder)),
-            Err(why) => Err(format!("cannot create {}: {why}", folder.display())),
+        let dir = std::env::temp_dir().join(format!("biglock-many-{process}-{number}"));
+        match fs::create_dir(&dir) {
+            Ok(()) => Ok(Directory(dir)),
+            Err(why) => Err(format!("cannot create {}: {why}", dir.display())),
         }
     }
 }
 
-impl Drop for Folder {
+impl Drop for Directory {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }

@@ -20,7 +20,7 @@ pub struct Command {
     /// Whether the command is in inline code rather than a fenced block.
     pub is_inline: bool,
     /// The directory named by the last `cd` before this command in the same code block.
-    pub folder: Option<String>,
+    pub dir: Option<String>,
 }
 
 impl Command {
@@ -85,7 +85,7 @@ impl Shell {
     /// Parses the commands of a code block that begins on line `first`. If a line has an unmatched
     /// quote, returns that line's number as the error.
     pub(crate) fn block(&mut self, first: usize, text: &str) -> Result<Vec<Command>, usize> {
-        let (mut commands, mut folder) = (Vec::new(), None);
+        let (mut commands, mut dir) = (Vec::new(), None);
         let mut lines = (first..).zip(text.lines());
         while let Some((line, text)) = lines.next() {
             let mut text = text.to_string();
@@ -97,12 +97,12 @@ impl Shell {
                 let words = self.evaluate(words);
                 match words.as_slice() {
                     [] => {}
-                    [cd, to] if cd == "cd" => folder = Some(to.trim_end_matches('/').to_string()),
+                    [cd, to] if cd == "cd" => dir = Some(to.trim_end_matches('/').to_string()),
                     _ => commands.push(Command {
                         line,
                         words,
                         is_inline: false,
-                        folder: folder.clone(),
+                        dir: dir.clone(),
                     }),
                 }
             }

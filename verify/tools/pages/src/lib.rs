@@ -39,21 +39,21 @@ pub fn read(path: &str) -> String {
 /// Lists every file and directory of the repository. The paths are relative to the repository root,
 /// and use `/` as the separator on every platform.
 fn paths() -> Vec<String> {
-    let (mut paths, mut folders) = (Vec::new(), vec![String::new()]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(root().join(&folder)).expect("a folder") {
+    let (mut paths, mut dirs) = (Vec::new(), vec![String::new()]);
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(root().join(&dir)).expect("a directory") {
             let entry = entry.expect("an entry");
             let name = entry.file_name().to_string_lossy().into_owned();
             if name == "target" || name.starts_with('.') && !HIDDEN.contains(&name.as_str()) {
                 continue;
             }
             if entry.file_type().expect("a type").is_dir() {
-                if folder.is_empty() && !DIRECTORIES.contains(&name.as_str()) {
+                if dir.is_empty() && !DIRECTORIES.contains(&name.as_str()) {
                     continue;
                 }
-                folders.push(format!("{folder}{name}/"));
+                dirs.push(format!("{dir}{name}/"));
             }
-            paths.push(format!("{folder}{name}"));
+            paths.push(format!("{dir}{name}"));
         }
     }
     paths.sort();

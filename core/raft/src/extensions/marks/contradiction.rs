@@ -46,7 +46,7 @@ impl Raft {
     /// Nodes on a volatile storage are exempt, because they lose committed entries by design.
     #[cfg_attr(not(debug_assertions), inline)]
     pub(crate) fn contradicting_entry(&self, message: &Message) -> Option<Position> {
-        let applies = self.ext.founding.is_guarded() && message.term >= self.term();
+        let applies = self.ext.bootstrap.is_guarded() && message.term >= self.term();
         if !applies || !self.is_from_own_cluster(message) {
             return None;
         }

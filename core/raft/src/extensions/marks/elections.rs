@@ -17,7 +17,7 @@
 use biglock_base::Time;
 
 use super::{Marking, Notice};
-use crate::extensions::founding::hash_of;
+use crate::extensions::bootstrap::hash_of;
 use crate::extensions::identity::remember;
 use crate::{Body, Message, NodeId, Position, Raft, StepContext, Voters};
 

@@ -60,7 +60,7 @@ impl Raft {
     /// further entries, so dropping those could block the follower forever.
     fn backlog_is_full(&self) -> bool {
         let is_behind = self.unapplied > self.settings.max_unapplied && self.applied < self.commit;
-        is_behind || events::lacks_room(self)
+        is_behind || events::lacks_space(self)
     }
 
     /// "Reply false if log doesn't contain an entry at prevLogIndex whose term matches prevLogTerm"

@@ -3,10 +3,10 @@
 use biglock_raft::Term;
 
 use self::Call::*;
-use crate::support::{Node, ROOM};
+use crate::support::{MAX_THREADS, Node};
 
 /// The names of the threads that make the calls.
-pub(super) const CALLERS: [&str; ROOM] = ["caller", "caller 2", "caller 3", "caller 4"];
+pub(super) const CALLERS: [&str; MAX_THREADS] = ["caller", "caller 2", "caller 3", "caller 4"];
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Call {

@@ -7,7 +7,7 @@ use super::events::Event::{self, *};
 use super::events::{LINKS, happen, happen_in_turn};
 use super::roles::Role::Leader;
 use super::roles::{ROLES, start};
-use crate::support::{Link, Model, NODE_THREADS, ROOM};
+use crate::support::{Link, MAX_THREADS, Model, NODE_THREADS};
 
 const EVENTS: &[Event] = &[
     Timeout,
@@ -34,11 +34,11 @@ pub const HISTORIES: Model = Model {
     ],
     size: 3,
     body: |cluster| {
-        if cluster.lacks_room(NODE_THREADS + 1) {
+        if cluster.lacks_threads(NODE_THREADS + 1) {
             return;
         }
         // If there is room for only one client, each gets histories of its own.
-        let (reads, writes) = match ROOM - NODE_THREADS {
+        let (reads, writes) = match MAX_THREADS - NODE_THREADS {
             1 => cluster.choose(&[(false, true), (true, false)]),
             _ => (true, true),
         };

@@ -66,7 +66,7 @@ fn race_at_end(cluster: &mut Cluster) -> Option<Node> {
 /// The first call still waits when node 1 leads again, and the second call begins. If the log was
 /// truncated in between, the second line's index is below, equal to or above that of the first.
 fn race_across_terms(cluster: &mut Cluster) -> Option<Node> {
-    if cluster.lacks_room(NODE_THREADS + 2) {
+    if cluster.lacks_threads(NODE_THREADS + 2) {
         return None;
     }
     let role = Role::LeaderAhead(cluster.choose(&[0, 1, 2, 3]));
@@ -87,7 +87,7 @@ fn race_across_terms(cluster: &mut Cluster) -> Option<Node> {
 
 /// Starts a leader, and two calls that propose the same text. `None` if loom lacks the threads.
 fn start_both_calls(cluster: &mut Cluster, has_timer: bool) -> Option<Node> {
-    if cluster.lacks_room(Cluster::threads(has_timer).count() + 2) {
+    if cluster.lacks_threads(Cluster::threads(has_timer).count() + 2) {
         return None;
     }
     let node = start(cluster, Role::Leader, has_timer);

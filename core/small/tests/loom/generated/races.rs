@@ -72,7 +72,7 @@ pub const WIDER_RACES: Model = Model {
 };
 
 fn race(cluster: &mut Cluster, role: Role, story: &[Event], calls: &[Call], has_timer: bool) {
-    if cluster.lacks_room(Cluster::threads(has_timer).count() + calls.len()) {
+    if cluster.lacks_threads(Cluster::threads(has_timer).count() + calls.len()) {
         return;
     }
     let appends = role == Leader && calls.contains(&Propose);

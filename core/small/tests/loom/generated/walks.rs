@@ -15,7 +15,7 @@ use super::events::Event::{self, *};
 use super::events::{LINKS, happen, happen_in_turn};
 use super::roles::Role::{self, *};
 use super::roles::start;
-use crate::support::{Callers, Cluster, Link, Model, NODE_THREADS, Node, ROOM};
+use crate::support::{Callers, Cluster, Link, MAX_THREADS, Model, NODE_THREADS, Node};
 
 const COUNT: usize = 1_000;
 
@@ -64,7 +64,7 @@ pub const WALKS: Model = Model {
     goals: &[],
     size: 3,
     body: |cluster| {
-        if cluster.lacks_room(NODE_THREADS + 1) {
+        if cluster.lacks_threads(NODE_THREADS + 1) {
             return;
         }
         let number = cluster.choose_sample(COUNT);
@@ -108,7 +108,7 @@ impl Walk<'_> {
         let node = start(cluster, role, has_timer);
         happen(cluster, &node, AllRequests(pick_evenly(&mut rng, LINKS)));
 
-        let names = &CALLERS[..ROOM - Cluster::threads(has_timer).count()];
+        let names = &CALLERS[..MAX_THREADS - Cluster::threads(has_timer).count()];
         let callers = Callers::spawn(cluster, names);
         let own_threads = SmallNode::THREADS.iter().map(|(name, _)| name);
         let mut slow_threads = Vec::from_iter(own_threads.chain(names).copied());

@@ -23,7 +23,7 @@ pub const SAMPLED: &str =
     "a fixed sample of random scenarios runs on a small node, each on one schedule";
 
 /// Loom has room for this many threads besides the main one.
-pub(crate) const ROOM: usize = 4;
+pub(crate) const MAX_THREADS: usize = 4;
 
 /// The number of threads of a whole node.
 pub(crate) const NODE_THREADS: usize = SmallNode::THREADS.len();
@@ -92,11 +92,11 @@ impl Cluster {
 
     /// Whether loom has no room for so many threads. Then the model must return, and the verdict
     /// says that it has not run.
-    pub(crate) fn lacks_room(&self, threads: usize) -> bool {
-        if threads > ROOM {
-            self.watch.checker.lacks_room();
+    pub(crate) fn lacks_threads(&self, threads: usize) -> bool {
+        if threads > MAX_THREADS {
+            self.watch.checker.lacks_threads();
         }
-        threads > ROOM
+        threads > MAX_THREADS
     }
 
     /// The positions in `SmallNode::THREADS` of the threads that a whole node gets.

@@ -6,7 +6,7 @@ use biglock_lock::sync;
 use biglock_raft::NodeId;
 use loom::thread::{self, Thread};
 
-use super::{ROOM, locked};
+use super::{MAX_THREADS, locked};
 
 /// The name of the main thread.
 const MAIN: &str = "client";
@@ -58,9 +58,9 @@ impl Threads {
             "two threads have the name {name:?}: choose another one in `SmallNode::THREADS`"
         );
         assert!(
-            rows.len() <= ROOM,
-            "loom has room for {ROOM} threads besides the client, so it cannot run {name:?}: merge \
-             two threads of `SmallNode::THREADS`"
+            rows.len() <= MAX_THREADS,
+            "loom has room for {MAX_THREADS} threads besides the client, so it cannot run \
+             {name:?}: merge two threads of `SmallNode::THREADS`"
         );
         rows.push(Row {
             name,

@@ -49,7 +49,7 @@ pub(crate) struct Progress {
     choices: Vec<(usize, usize)>,
     choices_made: usize,
     pub(crate) scenarios: usize,
-    pub(crate) scenarios_without_room: usize,
+    pub(crate) oversized_scenarios: usize,
     pub(crate) executions: usize,
     pub(crate) depth: Depth,
     pub(crate) goals: BTreeSet<&'static str>,
@@ -139,9 +139,7 @@ impl Progress {
 
     /// Whether the search has left out executions, so that a correct node can miss any goal.
     fn omits_executions(&self) -> bool {
-        self.depth != Depth::Complete
-            || self.scenarios_without_room > 0
-            || self.limits.contains(POLLS)
+        self.depth != Depth::Complete || self.oversized_scenarios > 0 || self.limits.contains(POLLS)
     }
 
     fn next_execution(&mut self) {
@@ -181,8 +179,8 @@ impl Checker for Search {
         locked(&self.0).limits.insert(limit);
     }
 
-    fn lacks_room(&self) {
-        locked(&self.0).scenarios_without_room += 1;
+    fn lacks_threads(&self) {
+        locked(&self.0).oversized_scenarios += 1;
     }
 
     fn record(&self, thread: &'static str, event: Event<'_>) {

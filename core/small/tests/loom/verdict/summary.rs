@@ -79,7 +79,7 @@ fn totals(source: &Source, outcomes: &[Outcome]) -> Vec<String> {
     let mut groups: BTreeMap<Extent, Vec<usize>> = BTreeMap::new();
     for Outcome { progress, .. } in models {
         let extent = extent_of(progress);
-        if progress.scenarios > progress.scenarios_without_room {
+        if progress.scenarios > progress.oversized_scenarios {
             groups.entry(extent).or_default().push(progress.executions);
         }
     }
@@ -154,10 +154,10 @@ fn print_gaps(source: &Source, outcomes: &[Outcome], options: &Options) -> bool 
 
 fn print_partial(Outcome { test, progress, .. }: &Outcome) {
     let (name, threads) = (test.name, SmallNode::THREADS.len());
-    let no_room = format!("nodes with {threads} threads exceed loom's thread limit here");
-    let (all, omitted) = (progress.scenarios, progress.scenarios_without_room);
+    let why = format!("nodes with {threads} threads exceed loom's thread limit here");
+    let (all, omitted) = (progress.scenarios, progress.oversized_scenarios);
     if omitted == all {
-        return println!("{name} has not run: {no_room}.");
+        return println!("{name} has not run: {why}.");
     }
     let bound = match progress.depth {
         Depth::Complete => String::new(),
@@ -167,7 +167,7 @@ fn print_partial(Outcome { test, progress, .. }: &Outcome) {
     let executions = many(progress.executions, "execution");
     println!("{name} holds in the searched part: {executions}.{bound}");
     if omitted > 0 {
-        println!("    Limit: {omitted} scenarios have not run: {no_room}.");
+        println!("    Limit: {omitted} scenarios have not run: {why}.");
     }
     if let Some(goal) = progress.missed_goal {
         println!("    Limit: no execution has reached {goal:?}.");

@@ -14,7 +14,7 @@ const RECOVER: &str = ". If no majority can be started with your data, stop all 
 
 /// Only a voter without any entry refuses because of its configuration, so its directory holds
 /// nothing that could be lost.
-pub(super) fn for_founding(f: &mut fmt::Formatter<'_>, votes: &Votes) -> fmt::Result {
+pub(super) fn for_bootstrap(f: &mut fmt::Formatter<'_>, votes: &Votes) -> fmt::Result {
     let any = |what: Refusal| votes.refused.values().any(|why| *why == what);
     if !votes.silent.is_empty() {
         f.write_str(". Start the missing members, and check their addresses")?;

@@ -49,7 +49,7 @@ impl LogReader for Reader {
         }
         if found.entries.is_empty() {
             let why = format!("the log does not have entry {first}");
-            return Err(refused(&self.shared.folder.path(""), why));
+            return Err(refused(&self.shared.dir.path(""), why));
         }
         Ok(found.entries.into())
     }
@@ -76,8 +76,8 @@ impl Reader {
         let stride = self.shared.sizes.stride;
         let mut long = None;
         let name = segment::name(place.segment);
-        let path = self.shared.folder.path(&name);
-        let opened = self.shared.folder.open(&name).and_then(|mut file| {
+        let path = self.shared.dir.path(&name);
+        let opened = self.shared.dir.open(&name).and_then(|mut file| {
             let salt = segment::read_salt(&mut file)?;
             file.seek(SeekFrom::Start(place.offset))?;
             Ok((BufReader::with_capacity(stride as usize, file), salt))

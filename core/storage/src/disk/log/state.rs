@@ -38,7 +38,7 @@ impl From<Batch> for Change {
 /// replayed without the earlier segments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
-    /// The node that owns the folder.
+    /// The node that owns the directory.
     pub(crate) node: NodeId,
     /// The cluster's initial members, as recorded when the node first started.
     pub(crate) founders: Option<Members>,

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 use super::state::{Change, Progress};
 use super::tail::Cause;
-use crate::disk::files::{File, Folder};
+use crate::disk::files::{Directory, File};
 
 pub(crate) const FILE: &str = "biglock.writes";
 
@@ -118,7 +118,7 @@ pub(crate) fn check(
 /// Keeps the file `biglock.writes` up to date.
 #[derive(Debug)]
 pub(crate) struct WriteNumbers {
-    folder: Arc<dyn Folder>,
+    dir: Arc<dyn Directory>,
     /// `None` if the file was missing or invalid at startup. The next update then creates it.
     file: Option<Box<dyn File>>,
     last: LastWrites,
@@ -127,8 +127,8 @@ pub(crate) struct WriteNumbers {
 impl WriteNumbers {
     /// Opens `biglock.writes` without modifying it. Also returns its contents, unless the file is
     /// missing, torn or has another version.
-    pub(crate) fn open(folder: Arc<dyn Folder>) -> io::Result<(WriteNumbers, Option<LastWrites>)> {
-        let mut file = match folder.open(FILE) {
+    pub(crate) fn open(dir: Arc<dyn Directory>) -> io::Result<(WriteNumbers, Option<LastWrites>)> {
+        let mut file = match dir.open(FILE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             file => Some(file?),
         };
@@ -139,7 +139,7 @@ impl WriteNumbers {
         }
         let last = decode(&bytes);
         let writes = WriteNumbers {
-            folder,
+            dir,
             file: file.filter(|_| last.is_some()),
             last: last.clone().unwrap_or_default(),
         };
@@ -181,10 +181,10 @@ impl WriteNumbers {
         if let Some(file) = &mut self.file {
             return file.write_at(0, &bytes);
         }
-        let mut file = self.folder.create(FILE)?;
+        let mut file = self.dir.create(FILE)?;
         file.write_at(0, &bytes)?;
         file.sync()?;
-        self.folder.sync()?;
+        self.dir.sync()?;
         self.file = Some(file);
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::io::{self, SeekFrom};
 use biglock_raft::Position;
 
 use crate::SnapshotStore;
-use crate::disk::files::{FileId, Folder, is_missing};
+use crate::disk::files::{Directory, FileId, is_missing};
 use crate::disk::identity::{self, Fingerprint};
 use crate::disk::log::record::{HEADER, Header};
 use crate::disk::log::segment::{self, PRELUDE, Segment};
@@ -38,10 +38,10 @@ impl NeededFile {
     }
 
     /// Looks at the file, and returns `None` if it is intact. An error proves nothing either way.
-    pub(super) fn find_loss(&self, folder: &dyn Folder) -> io::Result<Option<Loss>> {
+    pub(super) fn find_loss(&self, dir: &dyn Directory) -> io::Result<Option<Loss>> {
         let is_intact = match self {
-            NeededFile::Segment(needed) => needed.is_intact(folder),
-            _ => folder.length_of(&self.name()).map(|length| length > 0),
+            NeededFile::Segment(needed) => needed.is_intact(dir),
+            _ => dir.length_of(&self.name()).map(|length| length > 0),
         };
         loss_unless(is_intact)
     }
@@ -55,13 +55,13 @@ impl NeededFile {
     /// durable. A warning about another file can then last that much longer, and name the identity.
     pub(crate) fn find_loss_by_reading(&self, shared: &Shared) -> io::Result<Option<Loss>> {
         match self {
-            NeededFile::Segment(_) => self.find_loss(&*shared.folder),
+            NeededFile::Segment(_) => self.find_loss(&*shared.dir),
             NeededFile::Snapshot(last) => {
                 let opened = Snapshots::new(shared).open(*last);
                 loss_unless(Ok(opened.is_ok_and(|mut data| data.read(&mut [0]).is_ok())))
             }
             NeededFile::Identity(expected) => {
-                loss_unless(identity::is_intact(&*shared.folder, *expected))
+                loss_unless(identity::is_intact(&*shared.dir, *expected))
             }
         }
     }
@@ -109,10 +109,10 @@ impl NeededSegment {
     }
 
     /// A segment that was already complete when the storage was opened. It must not shrink.
-    pub(crate) fn older(folder: &dyn Folder, first: u64) -> NeededSegment {
+    pub(crate) fn older(dir: &dyn Directory, first: u64) -> NeededSegment {
         NeededSegment {
             first,
-            min_length: folder.length_of(&segment::name(first)).unwrap_or(1),
+            min_length: dir.length_of(&segment::name(first)).unwrap_or(1),
             ..NeededSegment::default()
         }
     }
@@ -125,12 +125,12 @@ impl NeededSegment {
     ///
     /// If a file is emptied or overwritten in place, the next write restores its length and its
     /// last record. So this also looks for the first record, and for the previously checked one.
-    fn is_intact(&self, folder: &dyn Folder) -> io::Result<bool> {
+    fn is_intact(&self, dir: &dyn Directory) -> io::Result<bool> {
         let name = segment::name(self.first);
         let Some(last_record) = self.last_record else {
-            return Ok(folder.length_of(&name)? >= self.min_length);
+            return Ok(dir.length_of(&name)? >= self.min_length);
         };
-        let mut file = folder.open(&name)?;
+        let mut file = dir.open(&name)?;
         let ids = file.id().zip(self.file_id);
         if ids.is_some_and(|(found, own)| found != own) || file.length()? < self.min_length {
             return Ok(false);

@@ -47,13 +47,13 @@ impl Reader {
         let read = self.blocks.read(number, length, &mut self.block);
         if read.is_err() && self.was_reclaimed() {
             let path = self.path.display();
-            let what = format!("{path} was deleted, because the log needs the room on its disk");
+            let what = format!("{path} was deleted, because the log needs the space on its disk");
             let error = StorageError::with_remedy(what, "free or enlarge the disk, and try again");
             return Err(io::Error::other(error));
         }
         let name_file = |why: io::Error| io::Error::new(why.kind(), unreadable(&self.path)(&why));
         if !read.map_err(name_file)? {
-            let what = format!("the checksum of piece {number} does not match");
+            let what = format!("the checksum of chunk {number} does not match");
             let error = damaged(&self.path, what);
             return Err(io::Error::new(io::ErrorKind::InvalidData, error));
         }
@@ -153,10 +153,10 @@ impl<'a> Writer<'a> {
 impl Write for Writer<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.check()?;
-        let room = self.data.blocks.size - self.data.rest.len();
-        let part = &bytes[..bytes.len().min(room)];
+        let space = self.data.blocks.size - self.data.rest.len();
+        let part = &bytes[..bytes.len().min(space)];
         self.data.rest.extend_from_slice(part);
-        if part.len() == room {
+        if part.len() == space {
             let written = self.shared.change().and_then(|changing| {
                 changing.continues(self.data.shortages)?;
                 self.write_block()

@@ -7,7 +7,7 @@
 use std::io::{self, SeekFrom};
 
 use super::pace::Pacer;
-use crate::disk::files::{File, Folder, ignore_missing};
+use crate::disk::files::{Directory, File, ignore_missing};
 use crate::disk::shared::Shared;
 
 /// How many normal steps one [`Step::CatchUp`] replaces. The factor does not grow with the
@@ -62,8 +62,8 @@ impl Shrinking {
 /// # Errors
 /// If the file exists, but cannot be unlinked.
 pub(crate) fn unlink(shared: &Shared, name: &str) -> io::Result<Option<Shrinking>> {
-    let file = shared.folder.open(name);
-    ignore_missing(shared.folder.remove(name))?;
+    let file = shared.dir.open(name);
+    ignore_missing(shared.dir.remove(name))?;
     // Unlinking comes before the `is_read` check below, so that no new reader can open the file
     // after that check.
     let Ok(mut file) = file else {
@@ -119,12 +119,12 @@ pub(crate) fn shorten(
 }
 
 /// Warns that obsolete files could not be deleted. The next startup tries again.
-pub(crate) fn report(folder: &dyn Folder, error: &io::Error) {
-    let (folder, error) = (folder.path(""), crate::write_access::explain(error));
+pub(crate) fn report(dir: &dyn Directory, error: &io::Error) {
+    let (dir, error) = (dir.path(""), crate::write_access::explain(error));
     // Keep this tracing target stable, because users' log filters refer to it.
     tracing::warn!(
         target: "biglock::storage::disk::removal",
-        "can't delete old files in {}: {error}", folder.display()
+        "can't delete old files in {}: {error}", dir.display()
     );
 }
 
@@ -152,7 +152,7 @@ pub(crate) fn extend(
 
 /// Copies an open file to a new file with this name, and fsyncs the copy.
 pub(crate) fn copy(shared: &Shared, from: &mut dyn File, name: &str) -> io::Result<()> {
-    let (mut to, length) = (shared.folder.create(name)?, from.length()?);
+    let (mut to, length) = (shared.dir.create(name)?, from.length()?);
     let (mut pacer, mut buffer) = (shared.pacer(), vec![0; ZEROS.len()]);
     from.seek(SeekFrom::Start(0))?;
     for offset in (0..length).step_by(buffer.len()) {

@@ -5,7 +5,7 @@ use std::{io, mem};
 use super::DiskStorage;
 use crate::disk::identity::{self, Fingerprint};
 use crate::disk::lost_files::{IdentityFile, NeededFile};
-use crate::disk::space::shortage::with_room;
+use crate::disk::space::shortage::with_space;
 
 impl DiskStorage {
     /// Writes the identity from memory, if there is one, and returns when it is durable.
@@ -19,7 +19,7 @@ impl DiskStorage {
             self.watch_identity(IdentityFile::Lost(new));
         }
         let (shared, node) = (&self.shared, self.state.node);
-        with_room(shared, || identity::write(shared, node, &identity))?;
+        with_space(shared, || identity::write(shared, node, &identity))?;
         self.watch_identity(IdentityFile::Written(new));
         Ok(())
     }
@@ -27,10 +27,10 @@ impl DiskStorage {
     /// Rewrites a lost identity file. A failure must not stop the node, which has the only copy.
     pub(super) fn restore_identity(&mut self) {
         if self.identity_is_lost()
-            && self.shared.folder.is_in_place()
+            && self.shared.dir.is_in_place()
             && let Err(error) = self.write_identity()
         {
-            let path = self.shared.folder.path(identity::FILE);
+            let path = self.shared.dir.path(identity::FILE);
             let remedy = crate::write_access::remedy_for_warning(&error);
             let remedy = remedy.unwrap_or("check the disk and its free space");
             tracing::warn!(

@@ -4,8 +4,8 @@ use biglock_doubles::sweep;
 
 use super::*;
 
-/// Opens a folder that may be damaged, and returns its contents. If it is refused, the error names
-/// a file and the remedy, and nothing was changed.
+/// Opens a directory that may be damaged, and returns its contents. If it is refused, the error
+/// names a file and the remedy, and nothing was changed.
 fn reopen(disk: &FakeDisk, name: &str) -> Option<(Stored, Option<String>)> {
     let before = disk.state();
     match open(disk) {
@@ -18,8 +18,8 @@ fn reopen(disk: &FakeDisk, name: &str) -> Option<(Stored, Option<String>)> {
         }
         Err(error) => {
             let error = error.to_string();
-            let folder = format!("folder{}", std::path::MAIN_SEPARATOR);
-            assert!(error.contains(&folder), "{name}: {error}");
+            let dir = format!("directory{}", std::path::MAIN_SEPARATOR);
+            assert!(error.contains(&dir), "{name}: {error}");
             let remedies = ["new id", "use the version that wrote it", "check the id"];
             assert!(
                 remedies.iter().any(|remedy| error.contains(remedy)),
@@ -255,8 +255,8 @@ fn a_snapshot_file_of_format_4_opens_and_its_checksums_are_verified() {
 fn the_log_of_another_node_is_not_deleted_as_obsolete() {
     let (disk, _) = lived(ALL_SEGMENTS[0], life().len());
     let (other, name) = (FakeDisk::default(), segment::name(1));
-    let folder = Arc::new(other.clone());
-    DiskStorage::open_in(folder, NodeId(2), Sizes::default(), Clock::manual()).unwrap();
+    let dir = Arc::new(other.clone());
+    DiskStorage::open_in(dir, NodeId(2), Sizes::default(), Clock::manual()).unwrap();
     assert_eq!(disk.file(&name), None);
     disk.put(&name, &other.content(&name));
     let why = open(&disk).unwrap_err().to_string();

@@ -36,7 +36,7 @@ impl Limited {
     }
 }
 
-impl Folder for Limited {
+impl Directory for Limited {
     fn path(&self, name: &str) -> PathBuf {
         self.disk.path(name)
     }
@@ -71,15 +71,15 @@ impl Folder for Limited {
 }
 
 /// Creates a storage, writes segments and snapshots, opens it again, and reads as for a follower.
-fn use_all_files(folder: &Arc<Limited>) -> Result<(), StorageError> {
-    let mut storage = folder.storage()?;
+fn use_all_files(dir: &Arc<Limited>) -> Result<(), StorageError> {
+    let mut storage = dir.storage()?;
     storage.shared.sizes.long = SHORT.long;
     storage.identity(&outside())?;
     for batch in life() {
         storage.write(&outside(), batch)?;
     }
     drop(storage);
-    let mut storage = folder.storage()?;
+    let mut storage = dir.storage()?;
     storage.load(&outside())?;
     storage.identity(&outside())?;
     storage.log_reader().unwrap().entries(161, 163, 1000)?;
@@ -132,7 +132,10 @@ fn every_failed_write_names_the_missing_access_instead_of_the_disk() {
         assert!(errors.len() > 10, "{errors:?}");
         for text in errors {
             assert!(text.contains(remedy), "{text}");
-            assert!(!text.contains("room") && !text.contains("new id"), "{text}");
+            assert!(
+                !text.contains("space") && !text.contains("new id"),
+                "{text}"
+            );
         }
     }
 }

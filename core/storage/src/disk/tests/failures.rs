@@ -24,8 +24,8 @@ fn after_a_failed_sync_only_what_is_on_the_disk_counts() {
                 };
                 let error = error.to_string();
                 assert!(error.contains("the disk is gone"), "{error}");
-                let folder = format!("folder{}", std::path::MAIN_SEPARATOR);
-                assert!(error.contains(&folder), "{error}");
+                let dir = format!("directory{}", std::path::MAIN_SEPARATOR);
+                assert!(error.contains(&dir), "{error}");
                 // A disk that works again may have lost something.
                 disk.fail_after(None);
                 storage.write(&outside(), vote(9)).unwrap_err();
@@ -91,10 +91,10 @@ fn a_new_node_whose_disk_fails_is_created_again() {
 #[test]
 fn a_full_disk_is_an_error_and_what_was_acknowledged_is_there() {
     for segments in ALL_SEGMENTS {
-        for room in (0..40_000).step_by(1_013) {
+        for space in (0..40_000).step_by(1_013) {
             let disk = FakeDisk::default();
             let mut storage = open_with(&disk, segments).unwrap();
-            disk.limit(Some(room));
+            disk.limit(Some(space));
             let mut acknowledged = Stored::default();
             let (error, last) = loop {
                 let next = acknowledged.log.last().index + 1;
@@ -109,22 +109,22 @@ fn a_full_disk_is_an_error_and_what_was_acknowledged_is_there() {
                     Err(error) => break (error.to_string(), batch),
                 }
             };
-            assert!(error.contains("the disk has room"), "{error}");
+            assert!(error.contains("the disk has space"), "{error}");
             drop(storage);
             disk.limit(None);
             let mut storage = open(&disk).unwrap();
             let found = storage.load(&outside()).unwrap();
-            // The record may be complete, although there was no room behind it.
+            // The record may be complete, although there was no space behind it.
             let absent = found == acknowledged;
             acknowledged.apply(last);
-            assert!(absent || found == acknowledged, "{segments:?}: {room}");
+            assert!(absent || found == acknowledged, "{segments:?}: {space}");
         }
     }
 }
 
 /// A buffer that is dropped after an error writes its contents once more.
 #[test]
-fn a_snapshot_without_room_is_an_error_and_leaves_no_file() {
+fn a_snapshot_without_space_is_an_error_and_leaves_no_file() {
     let head = SnapshotHead {
         last: snapshot(1, 1, 0).last,
         time: Time::from_nanos(5),
@@ -142,7 +142,7 @@ fn a_snapshot_without_room_is_an_error_and_leaves_no_file() {
         };
         let store = storage.snapshot_store().unwrap();
         let error = store.save(&head, &mut state).unwrap_err().to_string();
-        assert!(error.contains("the disk has room"), "{error}");
+        assert!(error.contains("the disk has space"), "{error}");
         assert_eq!(disk.names().unwrap(), before);
     }
 }

@@ -7,47 +7,47 @@ use std::path::PathBuf;
 use biglock_doubles::disk;
 pub(crate) use biglock_doubles::disk::{FakeDisk, State};
 
-use super::{File, Folder};
+use super::{Directory, File};
 
-impl Folder for FakeDisk {
+impl Directory for FakeDisk {
     fn path(&self, name: &str) -> PathBuf {
-        disk::Folder::path(self, name)
+        disk::Directory::path(self, name)
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
-        disk::Folder::names(self)
+        disk::Directory::names(self)
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(disk::Folder::open(self, name)?))
+        Ok(Box::new(disk::Directory::open(self, name)?))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(disk::Folder::create(self, name)?))
+        Ok(Box::new(disk::Directory::create(self, name)?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        disk::Folder::rename(self, from, to)
+        disk::Directory::rename(self, from, to)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        disk::Folder::remove(self, name)
+        disk::Directory::remove(self, name)
     }
 
     fn is_in_place(&self) -> bool {
-        disk::Folder::is_in_place(self)
+        disk::Directory::is_in_place(self)
     }
 
     fn free_space(&self) -> Option<u64> {
-        disk::Folder::free_space(self)
+        disk::Directory::free_space(self)
     }
 
     fn random(&self) -> io::Result<u64> {
-        disk::Folder::random(self)
+        disk::Directory::random(self)
     }
 
     fn sync(&self) -> io::Result<()> {
-        disk::Folder::sync(self)
+        disk::Directory::sync(self)
     }
 }
 

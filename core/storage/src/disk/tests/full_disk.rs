@@ -38,13 +38,13 @@ fn last_index_after_a_crash(disk: &FakeDisk) -> u64 {
 }
 
 #[test]
-fn large_commands_skip_preallocation_only_on_an_ample_disk_and_leave_room_for_votes() {
-    for (room, zeros) in [
+fn large_commands_skip_preallocation_only_on_an_ample_disk_and_leave_space_for_votes() {
+    for (space, zeros) in [
         (2 << 30, 4 << 10..=8 << 10),
         (500 << 20, 60 << 10..=1 << 20),
     ] {
         let (disk, mut storage) = lived(ONE, 2);
-        disk.limit(Some(room));
+        disk.limit(Some(space));
         for _ in 0..2 {
             storage.write(&outside(), long_entry()).unwrap();
         }
@@ -56,16 +56,16 @@ fn large_commands_skip_preallocation_only_on_an_ample_disk_and_leave_room_for_vo
 }
 
 #[test]
-fn the_log_takes_the_room_of_a_snapshot_that_is_being_written() {
+fn the_log_takes_the_space_of_a_snapshot_that_is_being_written() {
     let (disk, mut storage) = lived(ONE, 2);
     let (store, before) = (storage.snapshot_store().unwrap(), disk.names().unwrap());
     disk.limit(Some(4 * BLOCK + 1000));
     let mut state = |output: &mut dyn Write| {
         output.write_all(&vec![7; 4 * BLOCK])?;
         storage.write(&outside(), long_entry()).unwrap();
-        let room = disk.room();
+        let space = disk.space();
         let written = output.write_all(&vec![7; BLOCK]);
-        assert_eq!(disk.room(), room, "a deleted file grows");
+        assert_eq!(disk.space(), space, "a deleted file grows");
         written
     };
     let error = store.save(&head(0), &mut state).unwrap_err();
@@ -77,7 +77,7 @@ fn the_log_takes_the_room_of_a_snapshot_that_is_being_written() {
 }
 
 #[test]
-fn the_log_takes_the_room_of_a_snapshot_that_is_being_received() {
+fn the_log_takes_the_space_of_a_snapshot_that_is_being_received() {
     let (disk, mut storage) = lived(ONE, 2);
     let (store, half) = (storage.snapshot_store().unwrap(), vec![7; 4 * BLOCK]);
     disk.limit(Some(4 * BLOCK + 1000));
@@ -99,13 +99,13 @@ fn a_deleted_snapshot_whose_copy_does_not_fit_is_refused() {
     let (disk, mut storage) = lived(ONE, 2);
     storage.shared.sizes.headroom = BLOCK as u64;
     let (store, before) = (storage.snapshot_store().unwrap(), disk.names().unwrap());
-    let (data, room) = (vec![7; 8 * BLOCK], Some(15 * BLOCK));
-    disk.limit(room);
+    let (data, space) = (vec![7; 8 * BLOCK], Some(15 * BLOCK));
+    disk.limit(space);
     disk.delete_before_rename(0);
     let save = || store.save(&head(0), &mut |output| output.write_all(&data));
     let error = save().unwrap_err();
     assert!(error.is_refusal() && !disk.awaits_rename(), "{error}");
-    assert_eq!((disk.names().unwrap(), disk.room()), (before, room));
+    assert_eq!((disk.names().unwrap(), disk.space()), (before, space));
 
     storage.write(&outside(), long_entry()).unwrap();
     assert_eq!(last_index_after_a_crash(&disk), 2);
@@ -114,7 +114,7 @@ fn a_deleted_snapshot_whose_copy_does_not_fit_is_refused() {
 
 /// A slow backup keeps its snapshot open while later ones replace it.
 #[test]
-fn the_log_takes_the_room_of_a_replaced_snapshot_that_is_read() {
+fn the_log_takes_the_space_of_a_replaced_snapshot_that_is_read() {
     for later in 1..4 {
         let (disk, mut storage) = lived(ONE, 2);
         let mut take = |index, length| {
@@ -134,14 +134,14 @@ fn the_log_takes_the_room_of_a_replaced_snapshot_that_is_read() {
         storage.write(&outside(), entry).unwrap();
         assert_eq!(last_index_after_a_crash(&disk), later + 2);
         let error = backup.read_to_end(&mut Vec::new()).unwrap_err();
-        assert!(error.to_string().contains("needs the room"), "{error}");
+        assert!(error.to_string().contains("needs the space"), "{error}");
         assert_eq!(latest.read_to_end(&mut Vec::new()).unwrap(), 10);
     }
 }
 
 /// The log reader or the file check may have opened a segment just before it became obsolete.
 #[test]
-fn the_log_takes_the_room_of_an_obsolete_segment_that_is_read() {
+fn the_log_takes_the_space_of_an_obsolete_segment_that_is_read() {
     for is_renamed in [false, true] {
         let (disk, mut storage) = lived(SHORT, 2);
         let long = vote(1).with_log(2, entries(1, 1, 2 * BLOCK));
@@ -173,22 +173,22 @@ fn the_log_takes_the_room_of_an_obsolete_segment_that_is_read() {
 }
 
 #[test]
-fn a_received_snapshot_without_room_frees_what_it_has_taken() {
+fn a_received_snapshot_without_space_frees_what_it_has_taken() {
     let (disk, mut storage) = lived(ONE, 2);
     let (store, half) = (storage.snapshot_store().unwrap(), vec![7; 4 * BLOCK]);
     disk.limit(Some(6 * BLOCK));
     store.receive(&received(0), &half).unwrap();
     let error = store.receive(&received(4), &half).unwrap_err();
     assert!(
-        error.is_refusal() && error.to_string().contains("folder"),
+        error.is_refusal() && error.to_string().contains("directory"),
         "{error}"
     );
-    assert_eq!(disk.room(), Some(6 * BLOCK));
+    assert_eq!(disk.space(), Some(6 * BLOCK));
 }
 
 /// The log could not name it, and cannot delete it.
 #[test]
-fn a_snapshot_that_would_leave_no_room_is_abandoned() {
+fn a_snapshot_that_would_leave_no_space_is_abandoned() {
     let (disk, mut storage) = lived(ONE, 2);
     let store = storage.snapshot_store().unwrap();
     let mut state = |output: &mut dyn Write| output.write_all(&vec![7; 2 * BLOCK]);
@@ -200,7 +200,7 @@ fn a_snapshot_that_would_leave_no_room_is_abandoned() {
 }
 
 #[test]
-fn a_write_whose_snapshot_has_no_room_changes_nothing() {
+fn a_write_whose_snapshot_has_no_space_changes_nothing() {
     let (disk, mut storage) = lived(ONE, 2);
     disk.limit(Some(2 * BLOCK));
     let both = long_entry().with_snapshot(snapshot(1, 1, 3 * BLOCK));
@@ -231,13 +231,17 @@ fn the_log_fails_only_when_no_other_file_can_give_way() {
             names.iter().all(|name| name.contains("biglock")),
             "{names:?}"
         );
-        assert!(disk.room() < Some(3_200), "{segments:?}: {:?}", disk.room());
+        assert!(
+            disk.space() < Some(3_200),
+            "{segments:?}: {:?}",
+            disk.space()
+        );
         assert_eq!(last_index_after_a_crash(&disk), last);
     }
 }
 
 #[test]
-fn a_sync_of_the_log_that_finds_no_room_is_not_repeated() {
+fn a_sync_of_the_log_that_finds_no_space_is_not_repeated() {
     for segments in ALL_SEGMENTS {
         let (disk, mut storage) = lived(segments, 2);
         disk.limit(Some(4 * BLOCK));
@@ -252,7 +256,7 @@ fn a_sync_of_the_log_that_finds_no_room_is_not_repeated() {
 }
 
 #[test]
-fn a_folder_opens_although_a_snapshot_has_filled_its_disk() {
+fn a_directory_opens_although_a_snapshot_has_filled_its_disk() {
     // The start replaces a segment that has no write.
     let (disk, mut storage) = lived(ONE, 0);
     let store = storage.snapshot_store().unwrap();
@@ -271,7 +275,7 @@ impl Storage for Beside {
     }
 
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        if self.0.room() < Some(BLOCK) {
+        if self.0.space() < Some(BLOCK) {
             Err(StorageError::no_room("the disk is full"))
         } else {
             self.1.write(outside, batch)
@@ -282,15 +286,14 @@ impl Storage for Beside {
 #[test]
 fn snapshot_files_give_way_to_another_log() {
     let disk = FakeDisk::default();
-    let (log, folder) = (Beside(disk.clone(), MemoryStorage::new()), disk.clone());
-    let files =
-        WithSnapshotFiles::open_in(log, Arc::new(folder), Sizes::default(), Clock::manual());
+    let (log, dir) = (Beside(disk.clone(), MemoryStorage::new()), disk.clone());
+    let files = WithSnapshotFiles::open_in(log, Arc::new(dir), Sizes::default(), Clock::manual());
     let mut files = files.unwrap();
     let store = files.snapshot_store().unwrap();
     disk.limit(Some(4 * BLOCK + 1000));
     store.receive(&received(0), &vec![7; 4 * BLOCK]).unwrap();
     files.write(&outside(), vote(1)).unwrap();
-    assert_eq!(disk.room(), Some(4 * BLOCK + 1000));
+    assert_eq!(disk.space(), Some(4 * BLOCK + 1000));
 }
 
 /// The log has preallocated space, but each update of the identity needs a new file.
@@ -305,5 +308,5 @@ fn a_registry_that_does_not_fit_is_an_error_of_the_identity_file() {
     let error = storage.write(&outside(), lost_files::registration(1));
     let error = error.unwrap_err().to_string();
     assert!(error.contains("identity.biglock: "), "{error}");
-    assert!(error.contains("the disk has room"), "{error}");
+    assert!(error.contains("the disk has space"), "{error}");
 }

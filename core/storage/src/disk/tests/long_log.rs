@@ -18,7 +18,7 @@ struct Watched {
     unreadable: Mutex<Option<String>>,
 }
 
-impl Folder for Watched {
+impl Directory for Watched {
     fn path(&self, name: &str) -> PathBuf {
         self.disk.path(name)
     }
@@ -58,20 +58,20 @@ impl Folder for Watched {
 
 /// A storage with one segment for each entry.
 struct LongLog {
-    folder: Arc<Watched>,
+    dir: Arc<Watched>,
     storage: DiskStorage,
     entries: u64,
 }
 
 impl LongLog {
     fn new(older_segments: usize) -> LongLog {
-        let folder = Arc::new(Watched::default());
-        let opened = DiskStorage::open_in(folder.clone(), NODE, Sizes::default(), Clock::manual());
+        let dir = Arc::new(Watched::default());
+        let opened = DiskStorage::open_in(dir.clone(), NODE, Sizes::default(), Clock::manual());
         let mut storage = opened.unwrap();
         storage.shared.sizes.long = 0;
         storage.identity(&outside()).unwrap();
         let mut log = LongLog {
-            folder,
+            dir,
             storage,
             entries: 0,
         };
@@ -92,18 +92,18 @@ impl LongLog {
 
     /// Runs one check, which must be short.
     fn warns(&self) -> bool {
-        self.folder.opened.lock().unwrap().clear();
+        self.dir.opened.lock().unwrap().clear();
         let lost = lost_files::check(&self.storage.shared, lost_files::Scope::Sample).unwrap();
         // The active segment, the snapshot and the identity come on top.
-        assert!(self.folder.opened.lock().unwrap().len() <= LIMIT + 3);
+        assert!(self.dir.opened.lock().unwrap().len() <= LIMIT + 3);
         lost.is_some()
     }
 
     /// Takes the identity away for one check.
     fn lose_identity_briefly(&self) {
-        self.folder.rename(identity::FILE, "away").unwrap();
+        self.dir.rename(identity::FILE, "away").unwrap();
         assert!(self.warns());
-        self.folder.rename("away", identity::FILE).unwrap();
+        self.dir.rename("away", identity::FILE).unwrap();
     }
 }
 
@@ -115,7 +115,7 @@ fn any_lost_segment_is_found_within_one_round() {
         for (lost, earlier_checks) in (0..=older).zip((0..4).cycle()) {
             let log = LongLog::new(older);
             assert!(!(0..earlier_checks).any(|_| log.warns()));
-            log.folder.remove(&log.segment(lost)).unwrap();
+            log.dir.remove(&log.segment(lost)).unwrap();
             let checks = if lost == older {
                 1
             } else {
@@ -158,9 +158,9 @@ fn no_all_clear_overlooks_a_lost_or_unreadable_segment() {
             log.lose_identity_briefly();
             assert!(!(0..4).all(|_| log.warns()));
             if is_deleted {
-                log.folder.remove(&log.segment(harmed)).unwrap();
+                log.dir.remove(&log.segment(harmed)).unwrap();
             } else {
-                *log.folder.unreadable.lock().unwrap() = Some(log.segment(harmed));
+                *log.dir.unreadable.lock().unwrap() = Some(log.segment(harmed));
             }
             log.lose_identity_briefly();
             assert!((0..8).all(|_| log.warns()), "{older}, {harmed}");

@@ -105,13 +105,13 @@ fn a_lost_log_is_still_written_if_no_new_segment_fits() {
 #[test]
 fn compaction_and_a_full_disk_cause_no_warning() {
     for segments in ALL_SEGMENTS {
-        for room in [None, Some(0), Some(5_000), Some(20_000), Some(3 * BLOCK)] {
+        for space in [None, Some(0), Some(5_000), Some(20_000), Some(3 * BLOCK)] {
             let (disk, mut storage) = lived(segments, 0);
-            disk.limit(room);
+            disk.limit(space);
             for batch in cycles() {
                 let written = storage.write(&outside(), batch);
-                assert!(written.is_ok() || room.is_some());
-                assert!(!warns(&storage), "{segments:?}, {room:?}");
+                assert!(written.is_ok() || space.is_some());
+                assert!(!warns(&storage), "{segments:?}, {space:?}");
             }
         }
     }
@@ -123,8 +123,8 @@ fn the_snapshot_that_a_wrapped_storage_loads_is_checked() {
     let taken = snapshot(1, 5, 10);
     let name = format::name(taken.last, format::COMPLETE);
     log.write(&outside(), vote(1).with_snapshot(taken)).unwrap();
-    let (folder, sizes) = (Arc::new(disk.clone()), Sizes::default());
-    let mut files = crate::WithSnapshotFiles::open_in(log, folder, sizes, Clock::manual()).unwrap();
+    let (dir, sizes) = (Arc::new(disk.clone()), Sizes::default());
+    let mut files = crate::WithSnapshotFiles::open_in(log, dir, sizes, Clock::manual()).unwrap();
     let (store, monitor) = (files.snapshot_store().unwrap(), files.monitor());
     files.load(&outside()).unwrap();
     let warns = || {

@@ -41,9 +41,9 @@ fn a_segment_in_a_used_file_opens_and_continues() {
     }
 }
 
-/// The last segment of a node that was stopped or killed has room.
+/// The last segment of a node that was stopped or killed has space.
 #[test]
-fn a_sound_folder_opens_on_a_full_disk() {
+fn a_sound_directory_opens_on_a_full_disk() {
     for is_killed in [false, true] {
         let (disk, mut storage) = lived(PREPARED, 1);
         for batch in cycles() {
@@ -99,8 +99,8 @@ fn old_files(disk: &FakeDisk) -> usize {
 
 fn real() -> (tempfile::TempDir, Shared) {
     let temporary = tempfile::tempdir().unwrap();
-    let folder = RealFolder::make(&temporary.path().join("data")).unwrap();
-    (temporary, shared(folder))
+    let dir = RealDirectory::make(&temporary.path().join("data")).unwrap();
+    (temporary, shared(dir))
 }
 
 /// Programs for backups create hard links instead of copies.
@@ -108,7 +108,7 @@ fn real() -> (tempfile::TempDir, Shared) {
 fn a_hard_link_to_a_deleted_file_keeps_its_content() {
     let (temporary, shared) = real();
     let (file, link) = (
-        shared.folder.path("log-1.biglock"),
+        shared.dir.path("log-1.biglock"),
         temporary.path().join("copy"),
     );
     let content = vec![7; 3 * shared.sizes.freed as usize];
@@ -116,6 +116,6 @@ fn a_hard_link_to_a_deleted_file_keeps_its_content() {
     fs::hard_link(&file, &link).unwrap();
     retire(&shared, vec!["log-1.biglock".into()]).unwrap();
     background::run(&shared, false);
-    assert_eq!(shared.folder.names().unwrap(), [""; 0]);
+    assert_eq!(shared.dir.names().unwrap(), [""; 0]);
     assert!(fs::read(link).unwrap() == content);
 }

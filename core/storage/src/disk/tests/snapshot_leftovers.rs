@@ -22,7 +22,7 @@ fn head(length: usize) -> SnapshotHead {
 
 fn small_sizes() -> Sizes {
     Sizes {
-        piece: 10,
+        chunk: 10,
         freed: 100,
         ..Sizes::default()
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use biglock_doubles::sweep;
 
-use crate::disk::files::Folder;
+use crate::disk::files::Directory;
 use crate::disk::log::write_numbers::WriteNumbers;
 use crate::disk::tests::{
     FakeDisk, NODE, crashes, entries, life, open, outside, shared, states, vote,
@@ -27,13 +27,13 @@ fn contents(writes: usize) -> OldContents {
     }
 }
 
-/// Opens a folder whose database has the contents after this many writes.
+/// Opens a directory whose database has the contents after this many writes.
 fn open_old(disk: &FakeDisk, writes: usize) -> Result<DiskStorage, StorageError> {
     migration::run(&shared(disk.clone()), NODE, |_| Ok(contents(writes)))?;
     open(disk)
 }
 
-fn old_folder(writes: usize) -> FakeDisk {
+fn old_dir(writes: usize) -> FakeDisk {
     let disk = FakeDisk::default();
     disk.put(DATABASE, b"the database");
     if writes > 0 {
@@ -53,7 +53,7 @@ fn a_crash_during_the_move_leaves_all_contents() {
         &[0, 7]
     };
     for &writes in histories {
-        let disk = old_folder(writes);
+        let disk = old_dir(writes);
         let mut storage = open_old(&disk, writes).unwrap();
         let expected = contents(writes).stored;
         assert_eq!(storage.load(&outside()).unwrap(), expected);
@@ -78,7 +78,7 @@ fn a_crash_during_the_move_leaves_all_contents() {
 #[test]
 fn a_failed_sync_during_the_move_loses_nothing() {
     for syncs in 0.. {
-        let disk = old_folder(7);
+        let disk = old_dir(7);
         disk.fail_after(Some(syncs));
         let done = open_old(&disk, 7).is_ok();
         disk.fail_after(None);
@@ -98,11 +98,11 @@ fn a_failed_sync_during_the_move_loses_nothing() {
     }
 }
 
-/// An earlier version may open the folder again after a crash interrupted the move. What it writes
-/// then counts.
+/// An earlier version may open the directory again after a crash interrupted the move. What it
+/// writes then counts.
 #[test]
 fn further_writes_to_the_database_count() {
-    let disk = old_folder(4);
+    let disk = old_dir(4);
     open_old(&disk, 4).unwrap();
     disk.put(DATABASE, b"the database");
     let mut storage = open_old(&disk, 7).unwrap();
@@ -111,7 +111,7 @@ fn further_writes_to_the_database_count() {
 
 #[test]
 fn a_database_that_cannot_be_read_is_not_changed() {
-    let disk = old_folder(4);
+    let disk = old_dir(4);
     let before = disk.state();
     migration::run(&shared(disk.clone()), NODE, |_| {
         Err(StorageError::new("it is damaged"))

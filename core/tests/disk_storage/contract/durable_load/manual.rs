@@ -19,24 +19,24 @@ pub(super) fn open(disk: &FakeDisk) -> Result<impl Storage + use<>, StorageError
 }
 
 struct OneFile {
-    folder: PathBuf,
+    dir: PathBuf,
     stored: Stored,
 }
 
 impl OneFile {
     /// Creates the storage of a new node. Call this once, and never because `load` has failed: a
     /// node that starts empty has forgotten its votes and its entries.
-    fn create(folder: &Path) -> Result<(), StorageError> {
-        let storage = OneFile::new(folder);
+    fn create(dir: &Path) -> Result<(), StorageError> {
+        let storage = OneFile::new(dir);
         if storage.read("state")?.is_some() {
             return Err(failed("state", "it exists already"));
         }
         storage.replace("state", &codec::encode(&Batch::default()))
     }
 
-    fn new(folder: &Path) -> OneFile {
+    fn new(dir: &Path) -> OneFile {
         OneFile {
-            folder: folder.into(),
+            dir: dir.into(),
             stored: Stored::default(),
         }
     }
@@ -44,7 +44,7 @@ impl OneFile {
     /// Reads a file, and makes it durable. It may be a fresh copy, or the previous process may have
     /// ended before its rename was durable.
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
-        match fs::read(self.folder.join(name)) {
+        match fs::read(self.dir.join(name)) {
             Ok(bytes) => self.replace(name, &bytes).map(|()| Some(bytes)),
             Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
             Err(why) => Err(failed(name, why)),
@@ -52,7 +52,7 @@ impl OneFile {
     }
 
     fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
-        let next = self.folder.join("next");
+        let next = self.dir.join("next");
         let replace = || -> io::Result<()> {
             // A leftover would keep its permissions.
             let _ = fs::remove_file(&next);
@@ -62,9 +62,9 @@ impl OneFile {
             let mut file = options.write(true).create_new(true).open(&next)?;
             file.write_all(bytes)?;
             file.sync_all()?;
-            fs::rename(&next, self.folder.join(name))?;
+            fs::rename(&next, self.dir.join(name))?;
             if cfg!(unix) {
-                File::open(&self.folder)?.sync_all()?;
+                File::open(&self.dir)?.sync_all()?;
             }
             Ok(())
         };

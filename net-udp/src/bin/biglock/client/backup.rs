@@ -154,9 +154,9 @@ fn check_target(file: &Path) -> anyhow::Result<()> {
         is_free,
         "{name} exists already: choose another name, or - for standard output"
     );
-    let has_folder = path::absolute(file)?.parent().is_some_and(Path::is_dir);
+    let has_dir = path::absolute(file)?.parent().is_some_and(Path::is_dir);
     ensure!(
-        has_folder,
+        has_dir,
         "the parent directory of {name} is missing: create it"
     );
     Ok(())

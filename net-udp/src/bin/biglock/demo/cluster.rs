@@ -33,7 +33,7 @@ pub struct Cluster {
     elections: ElectionOptions,
     events: Sender<Event>,
     received: Receiver<Event>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 struct Node {
@@ -47,12 +47,12 @@ struct Node {
 impl Cluster {
     /// Creates a cluster without starting its nodes.
     pub fn new(args: &Args, seed: u64) -> anyhow::Result<Cluster> {
-        let folder = tempfile::Builder::new()
+        let dir = tempfile::Builder::new()
             .prefix("biglock-demo-")
             .tempdir()
             .context("cannot create a temporary directory")?;
         for id in 1..=args.nodes {
-            init::create(&Config::new(id, 1..=args.nodes), &data(folder.path(), id))?;
+            init::create(&Config::new(id, 1..=args.nodes), &data(dir.path(), id))?;
         }
         let nodes = (1..=args.nodes)
             .zip(free_addresses(args.nodes)?)
@@ -70,11 +70,11 @@ impl Cluster {
             nodes: nodes.collect(),
             program: std::env::current_exe().context("cannot find the path of this program")?,
             number: u64::from(std::process::id()),
-            keys: Keys::create(folder.path().join(KEY_FILE))?,
+            keys: Keys::create(dir.path().join(KEY_FILE))?,
             elections: args.elections,
             events,
             received,
-            folder,
+            dir,
         })
     }
 
@@ -92,8 +92,8 @@ impl Cluster {
     }
 
     /// The temporary directory that contains the data of all nodes.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Starts a process for node `id`, keeping any data from its previous run. Returns the new
@@ -121,11 +121,11 @@ impl Cluster {
             .arg(format!("--peers={}", peers.join(",")))
             .arg(format!("--seed={}", node.seeds.u64(..)))
             .arg("--key-file")
-            .arg(self.folder.path().join(KEY_FILE))
+            .arg(self.dir.path().join(KEY_FILE))
             .arg("--data")
-            .arg(data(self.folder.path(), id))
+            .arg(data(self.dir.path(), id))
             .args(["--events", "--exit-with-stdin", "--scratch"])
-            .arg(self.folder.path())
+            .arg(self.dir.path())
             .args(self.elections.flags());
         let process = Process::start(&mut command, incarnation, &self.events)?;
         let pid = process.pid();
@@ -158,8 +158,8 @@ impl Cluster {
 }
 
 /// The data directory of node `id` in the demo's temporary directory.
-fn data(folder: &Path, id: u64) -> PathBuf {
-    folder.join(format!("node-{id}"))
+fn data(dir: &Path, id: u64) -> PathBuf {
+    dir.join(format!("node-{id}"))
 }
 
 /// Finds `count` free loopback ports. The sockets are all bound at once so that the ports are

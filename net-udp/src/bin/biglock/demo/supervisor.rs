@@ -165,9 +165,9 @@ impl<'a> Supervisor<'a> {
     fn start_all(&mut self) -> anyhow::Result<()> {
         let mut attempt = 1;
         loop {
-            let folder = self.cluster.folder().display();
+            let dir = self.cluster.dir().display();
             self.screen
-                .note(now(), "demo", &format!("keeps its data in {folder}"))?;
+                .note(now(), "demo", &format!("keeps its data in {dir}"))?;
             for id in 1..=self.args.nodes {
                 self.start(id, "started")?;
             }

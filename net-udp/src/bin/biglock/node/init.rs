@@ -11,7 +11,7 @@ use super::plausibility;
 use super::settings::{self, Settings, StorageKind};
 use crate::errors::report_success;
 use crate::output::{note, print_line};
-use crate::{access, new_folder};
+use crate::{access, new_dir};
 
 // The help text is in `main.rs`, where it overrides that of the flattened arguments.
 #[derive(Debug, clap::Args)]
@@ -27,14 +27,14 @@ pub struct Args {
 /// Runs `biglock init`.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let settings = Settings::new(args.node)?;
-    let StorageKind::Folder(folder) = &settings.storage else {
+    let StorageKind::Directory(dir) = &settings.storage else {
         bail!("a node with `memory` has no directory to create: start it with `biglock node`");
     };
-    new_folder::refuse_unfinished(folder)?;
+    new_dir::refuse_unfinished(dir)?;
     check_address_lengths(&settings)?;
     let warnings = plausibility::check(&settings, true)?;
     check_members(&settings, args.single_node)?;
-    create(&settings.config, folder)?;
+    create(&settings.config, dir)?;
     for warning in warnings {
         note(format_args!("{warning}"));
     }
@@ -43,9 +43,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         note(format_args!("the node will not start yet: {why}"));
     }
     report_success(|| {
-        let (id, folder) = (settings.config.id, folder.display());
+        let (id, dir) = (settings.config.id, dir.display());
         Ok(print_line(format!(
-            "created {folder} for {id}: start it with `biglock node` and the same settings"
+            "created {dir} for {id}: start it with `biglock node` and the same settings"
         ))?)
     })
 }
@@ -90,9 +90,9 @@ fn check_members(settings: &Settings, single_node: bool) -> anyhow::Result<()> {
 }
 
 /// Creates the data directory, and records the initial members and a new identity in it.
-pub fn create(config: &Config, folder: &Path) -> anyhow::Result<()> {
+pub fn create(config: &Config, dir: &Path) -> anyhow::Result<()> {
     let (settings, outside) = (config.validate()?, Outside::caller());
-    let mut storage = DiskStorage::create(folder, config.id)?;
+    let mut storage = DiskStorage::create(dir, config.id)?;
     biglock::node::load_storage(&outside, &settings, &mut storage, None)?;
     Ok(())
 }

@@ -35,7 +35,7 @@ pub fn check(settings: &Settings, is_first_start: bool) -> anyhow::Result<Vec<St
              {other}: listen on an address in the network of the other nodes"
         ));
     }
-    let is_durable = matches!(settings.storage, StorageKind::Folder(_));
+    let is_durable = matches!(settings.storage, StorageKind::Directory(_));
     if listen.port() == 0 && is_durable && !settings.is_alone() {
         warnings.push(
             "this node listens on another port after each start, because the port in `listen` is \

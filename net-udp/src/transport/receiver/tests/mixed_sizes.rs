@@ -15,8 +15,8 @@ use crate::codec::{AnyAsk, ClientRequest, Outcome, SAFE_DATAGRAM, leader_query};
 const SMALL_WRITERS: usize = 640;
 const FRAGMENT_SIZE: u16 = 60_000;
 
-/// The writers begin new calls during this many turns of the receiver.
-const TURNS: usize = 50;
+/// The writers begin new calls during this many iterations of the receiver.
+const ITERATIONS: usize = 50;
 
 #[derive(Clone, Copy, Default)]
 struct Writer {
@@ -69,10 +69,10 @@ fn run(count: usize, size: usize, time_per_reply: Duration) -> [Vec<Writer>; 2] 
         writer.size = if client < SMALL_WRITERS { 100 } else { size };
         writer.begin_call(client as u64, &fake);
     }
-    let (mut now, mut turns) = (Time::ZERO, 0);
+    let (mut now, mut iterations) = (Time::ZERO, 0);
     while fake.unread() > 0 || receiver.overload.has_backlog() {
-        assert!(receiver.turn(outside));
-        turns += 1;
+        assert!(receiver.run_once(outside));
+        iterations += 1;
         let sent = take(&mut fake.0.lock().unwrap().contents);
         for (_, reply) in sent
             .iter()
@@ -81,7 +81,7 @@ fn run(count: usize, size: usize, time_per_reply: Duration) -> [Vec<Writer>; 2] 
             let writer = &mut writers[reply.client as usize];
             writer.answered += 1;
             now = now + time_per_reply;
-            if turns < TURNS {
+            if iterations < ITERATIONS {
                 writer.begin_call(reply.client, &fake);
             }
         }
@@ -149,7 +149,7 @@ fn only_a_query_about_a_queued_fragmented_request_is_answered_at_once() {
             let query = codec::encode_client_request(buffer, CLUSTER, &query).unwrap();
             fake.arrive(query.into(), (peer(), OWN));
             while fake.unread() > 0 {
-                assert!(receiver.turn(outside));
+                assert!(receiver.run_once(outside));
             }
             assert!(receiver.overload.has_backlog());
             let sent = take(&mut fake.0.lock().unwrap().contents);

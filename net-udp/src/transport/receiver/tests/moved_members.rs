@@ -195,7 +195,7 @@ impl Scene {
     fn arrive(&mut self, datagram: Vec<u8>, source: &str) {
         self.take_sent();
         self.fake.arrive(datagram, (at(source), OWN));
-        assert!(self.receiver.turn(&mut Outside::caller()));
+        assert!(self.receiver.run_once(&mut Outside::caller()));
         for (to, mut datagram) in self.take_sent() {
             if let Some(keys) = self.keys.as_ref().filter(|_| to == at(source)) {
                 let opened = authentication::open(&keys.ring(), &mut datagram).unwrap();

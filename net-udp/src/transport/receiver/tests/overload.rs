@@ -1,11 +1,12 @@
-//! A socket with more requests than a turn serves. The node is idle, and refuses each at once.
+//! A socket with more requests than an iteration serves. The node is idle, and refuses each at
+//! once.
 
 use super::*;
 use crate::codec::{AnyAsk, ClientRequest, STATUS_DATAGRAM};
 use crate::transport::receiver::backlog::READ_AHEAD;
 use crate::transport::receiver::overload::MAX_IN_A_ROW;
 
-/// Far more than the turns up to the first backlog serve.
+/// Far more than the iterations up to the first backlog serve.
 const MANY: usize = 3 * MAX_IN_A_ROW;
 
 fn request(client: usize) -> ClientRequest<AnyAsk> {
@@ -33,11 +34,11 @@ impl Fake {
     }
 }
 
-/// Takes the turns up to the first that leaves a backlog.
+/// Runs the iterations up to the first that leaves a backlog.
 fn overloaded(datagrams: Vec<Vec<u8>>) -> (Arc<Fake>, UdpTransport, Receiver) {
     let (fake, transport, mut receiver) = start(datagrams);
     while !receiver.overload.has_backlog() {
-        assert!(receiver.turn(&mut Outside::caller()));
+        assert!(receiver.run_once(&mut Outside::caller()));
     }
     (fake, transport, receiver)
 }
@@ -48,7 +49,7 @@ fn without_an_overload_no_request_waits_for_later_datagrams() {
     for bursts in 1..=3 {
         fake.0.lock().unwrap().arrived = requests(0..MAX_IN_A_ROW).into();
         while fake.unread() > 0 {
-            assert!(receiver.turn(&mut Outside::caller()));
+            assert!(receiver.run_once(&mut Outside::caller()));
             assert_eq!(fake.answered().len() + fake.unread(), bursts * MAX_IN_A_ROW);
         }
     }
@@ -77,7 +78,7 @@ fn messages_and_status_requests_overtake_the_backlog_but_fragmented_requests_do_
     assert_eq!((counters.delivered, counters.status_requests), (2, 1));
     assert_eq!(answered.len(), MAX_IN_A_ROW + MAX_DRAINED);
     while receiver.overload.has_backlog() {
-        assert!(receiver.turn(&mut Outside::caller()));
+        assert!(receiver.run_once(&mut Outside::caller()));
     }
     assert_eq!(fake.answered(), Vec::from_iter(0..=MANY));
 }
@@ -112,7 +113,7 @@ fn a_batch_counts_as_its_calls_and_is_dropped_like_a_small_request() {
     );
     let (outside, later) = (&mut Outside::caller(), Time::from_millis(5000));
     transport.monitor().tick(outside, later);
-    assert!(receiver.turn(outside) && !receiver.overload.has_backlog());
+    assert!(receiver.run_once(outside) && !receiver.overload.has_backlog());
     assert_eq!(fake.answered(), [1, 2]);
 }
 
@@ -123,7 +124,7 @@ fn a_backlog_is_served_in_order_without_copies_or_a_wait() {
         overloaded(requests((0..MANY).chain(MAX_IN_A_ROW..MANY)));
     fake.0.lock().unwrap().arrived = requests(MANY..MANY + 1).into();
     while receiver.overload.has_backlog() {
-        assert!(receiver.turn(&mut Outside::caller()));
+        assert!(receiver.run_once(&mut Outside::caller()));
     }
     assert_eq!(fake.answered(), Vec::from_iter(0..=MANY));
 }
@@ -132,7 +133,7 @@ fn a_backlog_is_served_in_order_without_copies_or_a_wait() {
 fn a_socket_that_stays_full_prevents_neither_replies_nor_a_stop() {
     let (fake, transport, mut receiver) = overloaded(requests(0..MANY + READ_AHEAD * MAX_DRAINED));
     transport.stop(&Outside::caller());
-    assert!(!receiver.turn(&mut Outside::caller()));
+    assert!(!receiver.run_once(&mut Outside::caller()));
     assert!(fake.unread() > 0);
     assert_eq!(fake.answered().len(), MAX_IN_A_ROW + MAX_DRAINED);
 }
@@ -140,10 +141,10 @@ fn a_socket_that_stays_full_prevents_neither_replies_nor_a_stop() {
 #[test]
 fn tickets_are_renewed_during_an_overload() {
     let (mut pair, outside) = (Pair::new(true), &mut Outside::caller());
-    pair.turn_with(&requests(0..MAX_IN_A_ROW + 2 * MAX_DRAINED));
+    pair.run_once_with(&requests(0..MAX_IN_A_ROW + 2 * MAX_DRAINED));
     assert!(pair.receiver.overload.has_backlog());
     let due = pair.receiver.renewal;
     pair.transport.monitor().tick(outside, due);
-    assert!(pair.receiver.turn(outside));
+    assert!(pair.receiver.run_once(outside));
     assert_eq!(pair.receiver.renewal, due + RENEW);
 }

@@ -23,7 +23,7 @@ fn send_request(fake: &Fake, request: &ClientRequest<AnyAsk>) {
 
 fn receive_everything(fake: &Fake, receiver: &mut Receiver) {
     while fake.unread() > 0 || receiver.overload.has_backlog() {
-        assert!(receiver.turn(&mut Outside::caller()));
+        assert!(receiver.run_once(&mut Outside::caller()));
     }
 }
 
@@ -108,7 +108,7 @@ fn a_fragmented_reply_keeps_its_address() {
     let (client, xid, ask) = (7, 1, AnyAsk::Read("key".into()));
     send_request(&fake, &ClientRequest { client, xid, ask });
     flood(&fake, &mut receiver);
-    assert!(sender.turn(&mut Outside::caller(), |_, _| {}));
+    assert!(sender.run_once(&mut Outside::caller(), |_, _| {}));
     let handshakes = fake.0.lock().unwrap().sent.len();
     assert_replies(&fake, handshakes.max(1));
 }
@@ -117,7 +117,7 @@ fn a_fragmented_reply_keeps_its_address() {
 fn clients_do_not_displace_the_address_that_another_node_uses() {
     for has_keys in [false, true] {
         let mut pair = Pair::new(has_keys);
-        pair.turn_with(&[datagram(Body::TimeoutNow)]);
+        pair.run_once_with(&[datagram(Body::TimeoutNow)]);
         flood(&pair.fake, &mut pair.receiver);
         let reply = message(1, 2, Body::TimeoutNow);
         pair.transport.send(&Outside::caller(), &[reply]);

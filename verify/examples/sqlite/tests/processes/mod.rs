@@ -26,18 +26,18 @@ impl Process {
         verb: &str,
         nodes: &[SocketAddr],
         id: usize,
-        folder: &Path,
+        dir: &Path,
         snapshot_after_bytes: usize,
     ) -> Process {
-        if !folder.join("log").exists() {
+        if !dir.join("log").exists() {
             let mut init = Command::new(env!("CARGO_BIN_EXE_notes"));
-            let status = init.args(["init", &id.to_string()]).arg(folder).status();
+            let status = init.args(["init", &id.to_string()]).arg(dir).status();
             assert!(status.unwrap().success(), "node {id} is not created");
         }
         let nodes: Vec<String> = nodes.iter().map(SocketAddr::to_string).collect();
         let child = Command::new(env!("CARGO_BIN_EXE_notes"))
             .args([verb, &nodes.join(","), &id.to_string()])
-            .arg(folder)
+            .arg(dir)
             .env("NOTES_KEYS", key_file())
             .env("SNAPSHOT_AFTER_BYTES", snapshot_after_bytes.to_string())
             .stdout(Stdio::piped())

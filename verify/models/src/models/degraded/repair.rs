@@ -18,7 +18,7 @@ const PAUSE_END: Time = Time::from_millis(11_000);
 /// A follower with two applied entries, whose next check of the files is due.
 fn before_a_check(world: &World, spec: NodeSpec) -> Arc<NodeThreads> {
     let node = world.follower_with_command(spec);
-    let applied = node.apply_turn(&mut Outside::claim("apply"));
+    let applied = node.apply_iteration(&mut Outside::claim("apply"));
     applied.expect("it runs");
     node.monitor()
         .tick(&mut Outside::claim("time"), FIRST_CHECK);
@@ -34,7 +34,7 @@ fn entry(world: &World, index: u64, name: &'static str) -> Message {
 /// Runs the apply thread until it has frozen the state.
 fn freeze(node: &NodeThreads, outside: &mut Outside) {
     while !(node.monitor()).enter(outside, "inspect", |state| state.has_frozen()) {
-        node.apply_turn(outside).expect("it runs");
+        node.apply_iteration(outside).expect("it runs");
     }
 }
 
@@ -45,17 +45,17 @@ pub(super) fn during_writes(world: &World) {
     files.report_loss(true);
     let new = entry(world, 3, "b");
     world.thread_with(&node, "transfer", |_, node, outside| {
-        let checked = node.transfer_turn(outside, &mut OpenSnapshots::default());
+        let checked = node.transfer_iteration(outside, &mut OpenSnapshots::default());
         checked.expect("it runs");
         node.receive(outside, new);
     });
     world.thread_with(&node, "apply", |_, node, outside| {
         freeze(node, outside);
-        node.snapshot_turn(outside).expect("it runs");
+        node.snapshot_iteration(outside).expect("it runs");
     });
     world.thread_with(&node, "disk", |world, node, outside| {
         while world.disk(1).snapshot.is_none() || world.disk(1).log.last().index < 3 {
-            node.disk_turn(outside).expect("it runs");
+            node.disk_iteration(outside).expect("it runs");
         }
     });
     world.finally_with(move |world| {
@@ -72,27 +72,29 @@ pub(super) fn after_a_failure(world: &World) {
     let node = before_a_check(world, with_files(&files));
     files.report_loss(false);
     let (outside, mut open) = (&mut Outside::claim("caller"), OpenSnapshots::default());
-    node.transfer_turn(outside, &mut open).expect("it runs");
+    node.transfer_iteration(outside, &mut open)
+        .expect("it runs");
     freeze(&node, outside);
     files.damage_up_to(2);
 
     node.receive(outside, entry(world, 3, "b"));
     world.thread_with(&node, "snapshot", move |world, node, outside| {
-        node.snapshot_turn(outside).expect("it runs");
+        node.snapshot_iteration(outside).expect("it runs");
         let recorded = world.disk(1).snapshot;
         assert!(recorded.is_none(), "the log records a missing snapshot");
         files.damage_up_to(0);
         node.monitor().tick(outside, PAUSE_END);
-        let second = node.snapshot_turn(outside);
+        let second = node.snapshot_iteration(outside);
         second.expect("a failed repair does not stop the node");
     });
     world.thread_with(&node, "transfer", move |_, node, outside| {
-        node.transfer_turn(outside, &mut open).expect("it runs");
+        node.transfer_iteration(outside, &mut open)
+            .expect("it runs");
     });
     world.thread_with(&node, "apply", |_, node, outside| {
         // In either order.
         for _ in ["apply", "freeze"] {
-            node.apply_turn(outside).expect("it runs");
+            node.apply_iteration(outside).expect("it runs");
         }
         let now = node.monitor().clock().now();
         assert_eq!(now, PAUSE_END, "a repair begins during the pause");

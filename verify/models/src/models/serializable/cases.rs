@@ -7,10 +7,10 @@
 //! | an input that, when it runs alone, | races with |
 //! |---|---|
 //! | takes the lock again without I/O in between | every single input, and every sequence |
-//! | is a background thread's turn with I/O | the same, except sequences with a timeout |
+//! | is a background thread's iteration with I/O | the same, except sequences with a timeout |
 //! | is a membership change with a wait | sequences with a timeout |
 //! | is any other input with I/O | every single input |
-//! | is the turn of a thread without work | every single input that gives that thread work |
+//! | is the iteration of a thread without work | every single input that gives that thread work |
 //!
 //! A split may exist only on a rare path. So each input also runs alone in each *neighbour* of the
 //! state, which is one input away. If a kind of input is split in neighbours but not in the state
@@ -114,7 +114,7 @@ impl Trial {
             usage,
             wakes: Vec::from_iter(THREADS.into_iter().filter(|it| subject.has_work(it))),
             changes_state: state() != before
-                || matches!(input, Input::Turn(_) | Input::Call(Call::Snapshot)),
+                || matches!(input, Input::Iteration(_) | Input::Call(Call::Snapshot)),
             input,
         }
     }
@@ -129,8 +129,8 @@ impl Trial {
         })
     }
 
-    fn is_turn_with_io(&self) -> bool {
-        matches!(self.input, Input::Turn(_)) && self.has_io()
+    fn is_iteration_with_io(&self) -> bool {
+        matches!(self.input, Input::Iteration(_)) && self.has_io()
     }
 
     fn has_io(&self) -> bool {
@@ -164,26 +164,26 @@ fn in_state(origin: &Origin, singles: &[Trial]) -> Vec<Case> {
                 cases.push(Case::new(origin, &a.input, &b.input, true));
             }
         }
-        for turn in a.wakes.iter().map(|thread| Input::Turn(thread)) {
-            if singles.iter().all(|due| due.input != turn) {
-                cases.push(Case::new(origin, &turn, &a.input, true));
+        for iteration in a.wakes.iter().map(|thread| Input::Iteration(thread)) {
+            if singles.iter().all(|due| due.input != iteration) {
+                cases.push(Case::new(origin, &iteration, &a.input, true));
             }
         }
     }
     let sequences = LazyCell::new(|| sequences(origin, singles));
     for single in singles
         .iter()
-        .filter(|it| it.is_split() || it.is_turn_with_io() || it.has_waited())
+        .filter(|it| it.is_split() || it.is_iteration_with_io() || it.has_waited())
     {
         for sequence in &*sequences {
             // A sequence is several inputs that run without interruption. Three kinds of single
             // input race with sequences:
             // - A split input (one that takes the lock again without I/O in between) races with
             //   every sequence, because any of them could run between its critical sections.
-            // - A background thread's turn with I/O must appear atomic. It skips sequences with a
-            //   timeout, because the speed of the I/O may rightly decide their outcome.
+            // - A background thread's iteration with I/O must appear atomic. It skips sequences
+            //   with a timeout, because the speed of the I/O may rightly decide their outcome.
             // - A membership change that waits races only with sequences that have a timeout.
-            let is_atomic = single.is_turn_with_io() && !sequence.has_timeout();
+            let is_atomic = single.is_iteration_with_io() && !sequence.has_timeout();
             if single.is_split() || is_atomic || single.has_waited() && sequence.has_timeout() {
                 cases.push(Case::new(origin, &single.input, sequence, is_atomic));
             }
@@ -239,7 +239,7 @@ fn can_coincide([a, b]: &[Input; 2]) -> bool {
     match (a.first(), b.first()) {
         (Input::Deliver(a), Input::Deliver(b)) => !contradict(a, b),
         // A node has only one thread of each kind, and a call has only one caller.
-        (a @ (Input::Turn(_) | Input::Resume), b) => a != b,
+        (a @ (Input::Iteration(_) | Input::Resume), b) => a != b,
         _ => true,
     }
 }

@@ -26,7 +26,7 @@ pub(super) enum Input {
     /// A membership change continues after its wait has ended.
     Resume,
     /// One iteration of the background thread with this name.
-    Turn(&'static str),
+    Iteration(&'static str),
     /// The clock advances by this many milliseconds.
     Wait(u64),
     /// The transport reports that the node's latest probe found no process.
@@ -90,7 +90,7 @@ pub(super) fn singles(subject: &Subject) -> Vec<Input> {
     let due = THREADS
         .into_iter()
         .filter(|thread| subject.has_work(thread));
-    let mut all = Vec::from_iter(due.map(Turn));
+    let mut all = Vec::from_iter(due.map(Iteration));
     subject.look(|node| {
         let arriving = messages::all(&subject.fakes.peers(), node);
         all.extend(arriving.into_iter().map(|message| Deliver(message.into())));
@@ -156,7 +156,7 @@ impl Input {
             ),
             _ => matches!(
                 self,
-                Call(Propose | ProposeTwo | OpenSession) | Turn("disk")
+                Call(Propose | ProposeTwo | OpenSession) | Iteration("disk")
             ),
         }
     }
@@ -182,7 +182,7 @@ impl fmt::Display for Input {
             Deliver(message) => write!(f, "{} from {}", describe(message), message.from),
             Call(call) => write!(f, "a call to {}", call.purpose()),
             Resume => f.write_str("the next step of a membership change"),
-            Turn(thread) => write!(f, "a turn of the {thread} thread"),
+            Iteration(thread) => write!(f, "an iteration of the {thread} thread"),
             Wait(millis) => write!(f, "a pause of {millis} ms"),
             CrashReport => f.write_str("a report that the leader has crashed"),
             Sequence(inputs) => {

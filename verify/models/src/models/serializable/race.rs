@@ -1,7 +1,7 @@
 //! Runs two inputs on two threads, in every interleaving.
 //!
-//! A turn of a background thread may sleep, wake up and sleep again. The race therefore ends when
-//! neither thread can run, rather than when both have finished.
+//! An iteration of a background thread may sleep, wake up and sleep again. The race therefore ends
+//! when neither thread can run, rather than when both have finished.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -63,7 +63,7 @@ pub(super) fn run(world: &World, subject: &Arc<Subject>, inputs: &[Input; 2]) {
         checker::spawn(["input A", "input B"][side as usize], move || {
             subject.schedule.record().threads[side as usize] = Some(thread::current().id());
             match input {
-                Input::Turn(thread) => subject.turn(thread),
+                Input::Iteration(thread) => subject.run_once(thread),
                 Input::Sequence(_) => {
                     // Take the lock once, so that loom chooses when the sequence begins.
                     subject.look(|_| ());

@@ -81,7 +81,7 @@ const STARTED: State = State {
     inputs: &[],
 };
 
-const ELECTION: Input = Turn("election");
+const ELECTION: Input = Iteration("election");
 
 states! {
     VOTER {
@@ -89,7 +89,7 @@ states! {
             [Defaults, Leases], "a follower in contact with its leader";
         PROBE_DUE = IN_CONTACT + [Wait(SHORT)],
             [Defaults], "a follower that has missed a heartbeat";
-        PROBING = PROBE_DUE + [Turn("leader"), Send(PreVote)],
+        PROBING = PROBE_DUE + [Iteration("leader"), Send(PreVote)],
             [Defaults, Leases], "a follower that is probing its leader";
         CRASH_BELIEVED = PROBING + [CrashReport],
             [Defaults, NoPreVote], "a follower whose leader seems to have crashed";
@@ -127,7 +127,7 @@ states! {
             [Defaults, Batches], "a follower with two uncommitted entries";
         UNAPPLIED = UNWRITTEN + [Send(CommitNext), Call(Read), Replies(FIRST_LEADER)],
             [Defaults, StateOnDisk], "a follower with an entry to apply and a read that waits";
-        READ_COMMITTED = UNAPPLIED + [Send(CommitAll), Turn("disk"), Turn("apply")],
+        READ_COMMITTED = UNAPPLIED + [Send(CommitAll), Iteration("disk"), Iteration("apply")],
             [Defaults], "a follower that is about to apply the entry that a read waits for";
         DIVERGED = UNCOMMITTED + [Send(NewHeartbeat)],
             [Defaults], "a follower whose last entries the new leader lacks";
@@ -147,7 +147,7 @@ states! {
             [Defaults], "a new leader with reads before its first commit";
         OLD_ENTRIES = ELECTED + [Drain, Wait(SHORT), Drain],
             [FiveVoters], "a new leader whose followers have only entries of earlier terms";
-        REELECTED = DEPOSED + [Wait(TIMEOUT), Elect, Turn("disk"), Replies(RIVAL)],
+        REELECTED = DEPOSED + [Wait(TIMEOUT), Elect, Iteration("disk"), Replies(RIVAL)],
             [Defaults], "a re-elected leader with calls from its earlier term";
         LEADING = STARTED + [Wait(4 * TIMEOUT), Settle],
             [Defaults, Leases], "an idle leader";
@@ -174,9 +174,9 @@ states! {
                 Replies(LEARNER), Replies(SECOND_LEARNER)],
             [Defaults], "a leader that is registering two learners";
         PROMOTING = ADDING + [Disconnect(LEARNER), Settle, Call(Promote), Reconnect(LEARNER),
-                Wait(SHORT), Turn("leader"), Replies(LEARNER), Replies(LEARNER)],
+                Wait(SHORT), Iteration("leader"), Replies(LEARNER), Replies(LEARNER)],
             [Defaults], "a leader with a caller that waits to promote a learner";
-        REMOVAL_READY = LEADING + [Wait(1), Call(RemoveVoter), Turn("disk"), Replies(RIVAL)],
+        REMOVAL_READY = LEADING + [Wait(1), Call(RemoveVoter), Iteration("disk"), Replies(RIVAL)],
             [Defaults], "a leader with a caller that may now remove a voter";
         REMOVING = WITH_LEARNER + [Call(RemoveLearner), Drain],
             [Defaults], "a leader that is removing a learner";
@@ -195,29 +195,29 @@ states! {
     SNAPSHOTS {
         SNAPSHOT_DUE = UNCOMMITTED + [Call(Snapshot), Send(CommitNext)],
             [Defaults, InMemory], "a follower that is due to take a snapshot";
-        FROZEN = SNAPSHOT_DUE + [Turn("apply")],
+        FROZEN = SNAPSHOT_DUE + [Iteration("apply")],
             [Defaults, NoSnapshotFiles], "a follower with a snapshot to write";
-        NO_ROOM = FROZEN + [FillDisk],
+        NO_SPACE = FROZEN + [FillDisk],
             [Defaults, NoSnapshotFiles], "a follower whose snapshot will not fit on the disk";
         FIRST_CHUNK = UNCOMMITTED + [Send(FirstChunk)],
             [Defaults, InMemory], "a follower that has received the first chunk of a snapshot";
         LAST_CHUNK = FIRST_CHUNK + [Drain, Send(LastChunk)],
             [Defaults], "a follower with the last chunk of a snapshot to write";
-        INSTALLED = LAST_CHUNK + [Turn("transfer")],
+        INSTALLED = LAST_CHUNK + [Iteration("transfer")],
             [Defaults], "a follower with a snapshot to record and restore";
         COMPACTING = LEADING + [Disconnect(RIVAL), KeepLogOnDisk, Call(Propose), Call(Propose),
-                Settle, Call(Snapshot), Turn("apply")],
+                Settle, Call(Snapshot), Iteration("apply")],
             [Defaults], "a leader with a snapshot to write";
-        READING_LOG = COMPACTING + [Reconnect(RIVAL), Wait(SHORT), Turn("leader"), Replies(RIVAL)],
-            [Defaults], "a leader with entries to read from its disk";
+        READING_LOG = COMPACTING + [Reconnect(RIVAL), Wait(SHORT), Iteration("leader"),
+            Replies(RIVAL)], [Defaults], "a leader with entries to read from its disk";
         COMPACTED = COMPACTING + [Drain, Call(Propose), Settle, Call(Snapshot), Drain,
-                Call(Propose), Settle, Reconnect(RIVAL), Wait(SHORT), Turn("leader")],
+                Call(Propose), Settle, Reconnect(RIVAL), Wait(SHORT), Iteration("leader")],
             [Defaults], "a leader that is about to learn that a follower needs its snapshot";
         CHUNKS_TO_READ = COMPACTED + [Replies(RIVAL)],
             [Defaults], "a leader that begins to send a snapshot";
         DAMAGED = CHUNKS_TO_READ + [DamageSnapshot],
             [Defaults], "a leader that cannot read the snapshot that it must send";
-        SENDING = CHUNKS_TO_READ + [Turn("transfer"), Wait(SHORT)],
+        SENDING = CHUNKS_TO_READ + [Iteration("transfer"), Wait(SHORT)],
             [Defaults], "a leader with chunks of a snapshot in flight";
     }
 }
@@ -263,7 +263,7 @@ impl Origin {
     pub(super) fn exposes_io_of(&self, input: &Input) -> bool {
         match self.setup {
             // Entries count against the limit until the state machine has returned.
-            LowLimits => *input == Turn("apply"),
+            LowLimits => *input == Iteration("apply"),
             // A caller appends its entry and writes it, and the end of that write commits it.
             InMemory => self.state.name == SOLE_VOTER.name && matches!(input, Call(_)),
             _ => false,

@@ -24,7 +24,7 @@ use crate::world::THREADS;
 
 const LEASE: Duration = Duration::from_millis(100);
 
-/// More turns or replies than any input can cause while the clock stands still.
+/// More iterations or replies than any input can cause while the clock stands still.
 const MAX_STEPS: usize = 200;
 
 pub(super) struct Subject {
@@ -47,10 +47,10 @@ pub(super) struct Look<'a> {
 #[derive(Default)]
 pub(super) struct Locals {
     ballot: Option<Ballot>,
-    /// Whether the election thread has a ballot, even while its turn has taken it.
+    /// Whether the election thread has a ballot, even while its iteration has taken it.
     is_counting: bool,
     open: OpenSnapshots,
-    /// The threads that are in the middle of a turn.
+    /// The threads that are in the middle of an iteration.
     busy: Vec<&'static str>,
     /// The threads that `Drain` and `Settle` must not run.
     pub(super) reserved: Vec<&'static str>,
@@ -180,7 +180,7 @@ impl Subject {
         for (input, usage) in inputs.iter().zip(&mut self.schedule.record().usage) {
             usage.has_phases = input.has_phases();
             peers.said.extend(input.message().cloned());
-            if let Input::Turn(thread) = input {
+            if let Input::Iteration(thread) = input {
                 locals.reserved.push(thread);
             }
         }
@@ -208,8 +208,8 @@ impl Subject {
             Input::Deliver(ref message) => self.deliver(Message::clone(message)),
             Input::Call(call) => self.call(call),
             Input::Resume => self.poll(Caller::can_resume),
-            Input::Turn(thread) if self.has_work(thread) => self.turn(thread),
-            Input::Turn(_) => return false,
+            Input::Iteration(thread) if self.has_work(thread) => self.run_once(thread),
+            Input::Iteration(_) => return false,
             Input::Wait(millis) => {
                 let to = threads.monitor().clock().now() + Duration::from_millis(millis);
                 threads.monitor().tick(&mut Outside::claim("time"), to);
@@ -225,11 +225,11 @@ impl Subject {
                 return self.say(self.look(|node| mail.build(&self.fakes.peers(), node)));
             }
             Input::Replies(peer) => return self.replies(peer),
-            Input::Drain => self.run_while(|| self.next_turn()),
-            Input::Settle => self.run_while(|| self.next_turn() || self.next_reply()),
+            Input::Drain => self.run_while(|| self.next_iteration()),
+            Input::Settle => self.run_while(|| self.next_iteration() || self.next_reply()),
             Input::Elect => {
                 let leads = || self.schedule.record().leads;
-                self.run_while(|| !leads() && (self.next_turn() || self.next_reply()));
+                self.run_while(|| !leads() && (self.next_iteration() || self.next_reply()));
                 return leads();
             }
             Input::Disconnect(peer) => self.fakes.peers().disconnect(peer),
@@ -314,8 +314,8 @@ impl Subject {
         );
     }
 
-    /// Lets the callers continue, and runs a turn of the first thread that has work.
-    fn next_turn(&self) -> bool {
+    /// Lets the callers continue, and runs an iteration of the first thread that has work.
+    fn next_iteration(&self) -> bool {
         let side = self.schedule.side();
         self.poll(|caller| side.is_none() || caller.side == side);
         let is_next = |it: &&str| self.has_work(it) && !self.locals().reserved.contains(it);
@@ -326,7 +326,7 @@ impl Subject {
             // The thread fell asleep in the race, and has now been woken.
             checker::yield_now();
         } else {
-            self.turn(thread);
+            self.run_once(thread);
         }
         true
     }
@@ -341,24 +341,24 @@ impl Subject {
     }
 
     /// Runs one iteration of a background thread, which sleeps until it has work.
-    pub(super) fn turn(&self, thread: &'static str) {
+    pub(super) fn run_once(&self, thread: &'static str) {
         let (node, outside) = (self.node.internals(), &mut Outside::claim(thread));
         self.locals().busy.push(thread);
         let _stopped = match thread {
             "election" => {
                 let ballot = self.locals().ballot.take();
-                node.election_turn(outside, ballot).map(|next| {
+                node.election_iteration(outside, ballot).map(|next| {
                     let mut locals = self.locals();
                     (locals.is_counting, locals.ballot) = (next.is_some(), next);
                 })
             }
-            "leader" => node.leader_turn(outside),
-            "disk" => node.disk_turn(outside),
-            "apply" => node.apply_turn(outside),
-            "snapshot" => node.snapshot_turn(outside),
+            "leader" => node.leader_iteration(outside),
+            "disk" => node.disk_iteration(outside),
+            "apply" => node.apply_iteration(outside),
+            "snapshot" => node.snapshot_iteration(outside),
             _ => {
                 let mut open = take(&mut self.locals().open);
-                let result = node.transfer_turn(outside, &mut open);
+                let result = node.transfer_iteration(outside, &mut open);
                 self.locals().open = open;
                 result
             }

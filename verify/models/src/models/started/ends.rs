@@ -230,14 +230,14 @@ fn long_snapshot(world: &World) {
     node.monitor().tick(outside, DEADLINE);
     assert!(run_election(&node, outside), "it campaigns");
     let mut loops = Loops::default();
-    loops.turn("disk", &node);
-    loops.turn("apply", &node);
+    loops.run_once("disk", &node);
+    loops.run_once("apply", &node);
     node.snapshot(outside, Responder::call(|_, _| ()))
         .expect("it runs");
-    loops.turn("apply", &node);
+    loops.run_once("apply", &node);
     world.pass_time_and_stop(&node, &[]);
     world.thread("snapshot", move |outside| {
-        loops.turn("snapshot", &node);
+        loops.run_once("snapshot", &node);
         let length = node.metrics(outside).snapshot_bytes;
         assert!(
             length == 0 || length > 4 << 20,

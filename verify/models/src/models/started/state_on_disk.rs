@@ -3,7 +3,7 @@
 
 use biglock::{NodeId, Outside, ReadError, Stopped, Undecided};
 
-use super::threads::{Source, has_caught_up, lagging, one_turn};
+use super::threads::{Source, has_caught_up, lagging, run_once};
 use crate::harness::{Model, Topic};
 use crate::world::{Cluster, Failure, HEARTBEAT, Loops, World};
 
@@ -50,8 +50,8 @@ fn follows_the_log(world: &World) {
     let (_, messages) = cluster.withheld.take().expect("it was set");
     let follower = cluster.member(3).node.clone();
     world.run.forget();
-    one_turn(world, &follower, "disk");
-    one_turn(world, &follower, "apply");
+    run_once(world, &follower, "disk");
+    run_once(world, &follower, "apply");
     world.thread("receiver", move |outside| {
         for message in messages {
             follower.internals().receive(outside, message);
@@ -73,14 +73,14 @@ fn batch(world: &World) {
     let member = Cluster::led(world, 1).member(1).clone();
     let state = world.state_on_disk(1);
     let proposal = member.node.propose("a").expect("it leads");
-    Loops::default().turn("disk", member.node.internals());
+    Loops::default().run_once("disk", member.node.internals());
     let index = world.commit_index();
     if fails {
         member.host.fail_after(0, Failure::Error);
     }
     let (there, node) = (world.clone(), member.node.clone());
     world.thread("apply", move |_| {
-        Loops::default().turn("apply", member.node.internals());
+        Loops::default().run_once("apply", member.node.internals());
     });
     world.thread("caller", move |_| {
         // The harness requires each thread to begin by taking the node's lock, which this call

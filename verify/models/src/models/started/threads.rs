@@ -33,7 +33,7 @@ pub const MODELS: &[Model] = &[
         rules: &["wake-up", "ends"],
         threads: 2,
         goals: &[
-            "pieces of a snapshot",
+            "chunks of a snapshot",
             "reads the log",
             "a leader steps down",
         ],
@@ -43,17 +43,17 @@ pub const MODELS: &[Model] = &[
 ];
 
 /// Adds a model thread that runs one loop iteration of the named node thread.
-pub(super) fn one_turn(world: &World, node: &Arc<Node>, thread: &'static str) {
+pub(super) fn run_once(world: &World, node: &Arc<Node>, thread: &'static str) {
     let node = node.clone();
     world.thread(thread, move |_| {
-        Loops::default().turn(thread, node.internals());
+        Loops::default().run_once(thread, node.internals());
     });
 }
 
 fn commit(world: &World) {
     let member = Cluster::led(world, 1).member(1).clone();
-    one_turn(world, &member.node, "disk");
-    one_turn(world, &member.node, "apply");
+    run_once(world, &member.node, "disk");
+    run_once(world, &member.node, "apply");
     let (there, node) = (world.clone(), member.node.clone());
     world.thread("caller", move |outside| {
         there
@@ -63,7 +63,7 @@ fn commit(world: &World) {
     let there = world.clone();
     world.finally(move || {
         // The proposal's callback runs in the apply thread's next iteration.
-        Loops::default().turn("apply", member.node.internals());
+        Loops::default().run_once("apply", member.node.internals());
         assert_eq!(there.ran(1, "a"), 1, "the command runs once");
         there.assert_all_decided();
     });
@@ -151,7 +151,7 @@ fn log_reader(world: &World) {
     let event = world.choose(["snapshot", "new leader", "stop"]);
     let mut cluster = lagging(world, Source::Log);
     cluster.apart = Some((id, thread));
-    one_turn(world, &cluster.member(id).node, thread);
+    run_once(world, &cluster.member(id).node, thread);
     let script = move |cluster: &mut Cluster| {
         cluster.pass(HEARTBEAT);
         let leader = cluster.member(id).node.clone();

@@ -66,7 +66,7 @@ fn timeouts(world: &World) {
             cluster.tick(by);
             // It is the leader thread that times out waiting callers, even on a follower.
             if cluster.has_work(2, "leader") {
-                cluster.member(2).turn("leader");
+                cluster.member(2).run_once("leader");
             }
         }
         cluster.member(2).node.shutdown().expect("it ran");

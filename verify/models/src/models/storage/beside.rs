@@ -6,12 +6,12 @@
 
 use std::sync::{Arc, Mutex, OnceLock};
 
-use biglock::disk_parts::Folder;
+use biglock::disk_parts::Directory;
 use biglock::{Batch, Clock, MemoryStorage, Outside, Snapshot, Storage, WithSnapshotFiles};
 use biglock_doubles::disk::State;
 
+use super::dir::ModelDirectory;
 use super::faults::{Crash, LIFE, OPERATIONS, choose, describe, go_on, list_crashes};
-use super::folder::ModelFolder;
 use super::reference::{Reference, snapshot};
 use super::workload::Step::{Append, Close, Jobs, Put, Reopen, Vote};
 use super::workload::{Driver, Layout, save};
@@ -21,18 +21,18 @@ use crate::world::{World, at};
 /// The storage is loaded while its files are checked. The check must not report a loss, but a later
 /// one must notice that the loaded snapshot is deleted.
 pub fn loaded(world: &World) {
-    let folder = ModelFolder::new(world, State::default());
-    let (files, sizes) = (Arc::new(folder.clone()), Layout::Prepared.sizes());
+    let dir = ModelDirectory::new(world, State::default());
+    let (files, sizes) = (Arc::new(dir.clone()), Layout::Prepared.sizes());
     let (mut log, stored) = (MemoryStorage::new(), snapshot(at(1, 2), 20));
     let written = log.write(&Outside::claim("disk"), naming(&stored));
     written.expect("the log is in memory");
     let storage = WithSnapshotFiles::open_in(log, files, sizes, Clock::manual());
-    let mut storage = storage.expect("the folder is sound");
+    let mut storage = storage.expect("the directory is sound");
     let (store, monitor) = (
         storage.snapshot_store().expect("it has one"),
         storage.monitor(),
     );
-    save(&*store, &stored).expect("the folder is sound");
+    save(&*store, &stored).expect("the directory is sound");
     // The storage thread runs until it sleeps.
     checker::yield_now();
     world.run.forget();
@@ -52,7 +52,7 @@ pub fn loaded(world: &World) {
     let (checked, has_warned) = (store.clone(), warns.clone());
     world.thread("transfer", move |outside| {
         assert!(!has_warned(outside), "a sound disk causes a warning");
-        checked.check_files().expect("the folder is sound");
+        checked.check_files().expect("the directory is sound");
     });
     let there = world.clone();
     world.finally(move || {
@@ -61,7 +61,7 @@ pub fn loaded(world: &World) {
             !warns(&mut Outside::caller()),
             "a sound disk causes a warning"
         );
-        let deleted = folder.remove("snapshot-000000000002-1.biglock");
+        let deleted = dir.remove("snapshot-000000000002-1.biglock");
         deleted.expect("the loaded snapshot has a file");
         store.check_files().expect("the loss does not stop a node");
         assert!(warns(&mut Outside::caller()), "the loss goes unnoticed");
@@ -127,13 +127,13 @@ pub fn errors(world: &World) {
     let operations = *OPERATIONS.get_or_init(|| {
         let mut driver = Driver::empty(world, Layout::OtherLog);
         driver.run(&LIFE.concat());
-        driver.folder.controls().operations
+        driver.dir.controls().operations
     });
     let (operation, loses_power) = (world.choose(1..=operations), world.choose([false, true]));
     let mut driver = Driver::empty(world, Layout::OtherLog);
-    driver.folder.controls().fails_at = Some(operation);
+    driver.dir.controls().fails_at = Some(operation);
     let (mut steps, mut result) = (LIFE.concat().into_iter(), Ok(()));
-    while !driver.folder.controls().has_failed {
+    while !driver.dir.controls().has_failed {
         world.run.forget();
         result = driver.step(steps.next().expect("the workload repeats itself"));
     }

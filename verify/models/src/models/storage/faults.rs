@@ -9,8 +9,8 @@ use std::sync::{Arc, OnceLock};
 use biglock::{Batch, Clock, DiskStorage, NodeId, Outside, Storage};
 use biglock_doubles::disk::{FakeDisk, State};
 
-use super::Folder;
-use super::folder::{IDENTITY, WRITES};
+use super::Directory;
+use super::dir::{IDENTITY, WRITES};
 use super::reference::{Reference, head, snapshot};
 use super::workload::Step::{self, *};
 use super::workload::{CHUNK, Driver, Layout, NODE, receive, save};
@@ -142,7 +142,7 @@ pub fn open_readers(world: &World) {
     driver.run(JOBS);
     driver.check_freed();
     // The deletion is behind if a reader has delayed it until the next snapshot.
-    if driver.folder.controls().largest_step > driver.layout.sizes().freed {
+    if driver.dir.controls().largest_step > driver.layout.sizes().freed {
         world.reached("a deletion catches up in larger steps");
     }
 }
@@ -150,14 +150,14 @@ pub fn open_readers(world: &World) {
 /// Simulates a power failure, and deletes every file except `WRITES`. The storage must refuse to
 /// open this directory, instead of treating it as new.
 fn check_emptied(driver: &Driver) {
-    let disk = FakeDisk::new(driver.folder.disk.state().crashed(|_, _| false));
+    let disk = FakeDisk::new(driver.dir.disk.state().crashed(|_, _| false));
     for name in disk.names().unwrap().iter().filter(|name| *name != WRITES) {
         disk.remove(name).unwrap();
     }
     let opened = DiskStorage::open_in(Arc::new(disk), NODE, driver.layout.sizes(), Clock::manual());
     assert!(
         opened.is_err(),
-        "a folder without its log counts as a new one"
+        "a directory without its log counts as a new one"
     );
 }
 
@@ -173,7 +173,7 @@ fn check_misuse(mut driver: Driver) {
     let [one, other] = [900, 901].map(|index| snapshot(at(1, index), 30));
     receive(&*store, &one, 0, 10).expect("a transfer begins");
     assert_eq!(
-        driver.folder.list("received-", "").len(),
+        driver.dir.list("received-", "").len(),
         1,
         "an abandoned transfer keeps its file"
     );
@@ -185,7 +185,7 @@ fn check_misuse(mut driver: Driver) {
     ];
     assert!(
         wrong.iter().all(Result::is_err),
-        "a snapshot is accepted with wrong or missing pieces"
+        "a snapshot is accepted with wrong or missing chunks"
     );
     driver.run(&[Close]);
     let last = driver.expected.stored.log.last().index;
@@ -245,7 +245,7 @@ pub fn list_crashes(world: &World, layouts: &[Layout]) -> Vec<Crash> {
     let mut all: Vec<Crash> = Vec::new();
     for &layout in layouts {
         let mut driver = Driver::empty(world, layout);
-        driver.folder.controls().tape = Some(Vec::new());
+        driver.dir.controls().tape = Some(Vec::new());
         driver.run(&LIFE.concat());
         driver.run(&[Close]);
         for (moment, (state, expected)) in driver.moments.into_iter().enumerate() {
@@ -288,9 +288,9 @@ pub fn crashes(world: &World) {
     describe(world, format!("{layout:?}, before change {moment}: {kind}"));
     let mut driver = Driver::new(world, *layout, state.clone(), Reference::clone(expected));
     let has_cache = state.pending() > 0;
-    driver.folder.controls().tape = has_cache.then(Vec::new);
+    driver.dir.controls().tape = has_cache.then(Vec::new);
     driver.run(&[Reopen]);
-    driver.folder.controls().tape = None;
+    driver.dir.controls().tape = None;
     let is_kept = driver.expected.writes > expected.writes;
     if driver.opened().storage.has_dropped() {
         assert!(
@@ -325,9 +325,9 @@ pub fn crashes(world: &World) {
 
 /// Opens the storage on a full disk. That may fail, but no data may be missing once space is freed.
 fn start_on_full_disk(world: &World, mut driver: Driver) {
-    driver.folder.disk.limit(Some(0));
+    driver.dir.disk.limit(Some(0));
     let started = driver.step(Reopen);
-    driver.folder.disk.limit(None);
+    driver.dir.disk.limit(None);
     if started.is_ok() {
         world.reached("a start succeeds on a full disk");
     } else {
@@ -357,7 +357,7 @@ pub fn errors(world: &World) {
     let list = |layout| {
         let mut driver = Driver::empty(world, layout);
         driver.run(&LIFE.concat());
-        let operations = driver.folder.controls().operations;
+        let operations = driver.dir.controls().operations;
         (1..=operations).map(move |operation| (layout, operation))
     };
     let &(layout, operation) = choose(
@@ -366,10 +366,10 @@ pub fn errors(world: &World) {
     );
     world.explore();
     let mut driver = Driver::empty(world, layout);
-    driver.folder.controls().fails_at = Some(operation);
+    driver.dir.controls().fails_at = Some(operation);
     let mut steps = LIFE.concat().into_iter();
     let mut result = Ok(());
-    while !driver.folder.controls().has_failed {
+    while !driver.dir.controls().has_failed {
         world.run.forget();
         result = driver.step(steps.next().expect("the workload repeats itself"));
     }
@@ -386,7 +386,7 @@ pub fn errors(world: &World) {
         }
     } else {
         world.reached("an error is returned");
-        let left = driver.folder.list("snapshot-", ".new");
+        let left = driver.dir.list("snapshot-", ".new");
         assert!(
             left.is_empty(),
             "a failed snapshot keeps its file: {left:?}"
@@ -438,7 +438,7 @@ fn image(world: &World, layout: Layout) -> Image {
         Jobs,
         Append(1, 20),
     ]);
-    let earlier = FakeDisk::new(driver.folder.disk.state());
+    let earlier = FakeDisk::new(driver.dir.disk.state());
     driver.run(&[Append(1, 20)]);
     let mut before_last = driver.expected.clone();
     driver.run(&[Receive(2 * CHUNK), Vote, Close]);
@@ -447,7 +447,7 @@ fn image(world: &World, layout: Layout) -> Image {
         layout,
         earlier,
         before_last,
-        state: driver.folder.disk.state().crashed(|_, _| true),
+        state: driver.dir.disk.state().crashed(|_, _| true),
         expected: driver.expected,
     }
 }
@@ -463,8 +463,8 @@ pub fn damage(world: &World) {
         image.state.clone(),
         image.expected.clone(),
     );
-    let disk = driver.folder.disk.clone();
-    let mut names = driver.folder.list("", "");
+    let disk = driver.dir.disk.clone();
+    let mut names = driver.dir.list("", "");
     names.retain(|name| name != "log.next");
     let name = world.choose(names);
     let mut content = disk.content(&name);
@@ -486,7 +486,7 @@ pub fn damage(world: &World) {
     );
     kinds.extend(name.contains("snapshot-").then_some(Damage::Swapped));
     let kind = world.choose(kinds);
-    let is_last_log = driver.folder.list("log-", "").last() == Some(&name);
+    let is_last_log = driver.dir.list("log-", "").last() == Some(&name);
     let lacks_numbers =
         is_last_log && matches!(kind, Damage::Flipped(_)) && world.choose([false, true]);
     world.explore();
@@ -524,11 +524,11 @@ pub fn damage(world: &World) {
     if driver.step(Reopen).is_err() {
         assert!(
             name.ends_with(".biglock"),
-            "a folder is refused for a file that it does not need"
+            "a directory is refused for a file that it does not need"
         );
         assert!(
             !is_log || disk.state() == before,
-            "a folder with a damaged log is changed"
+            "a directory with a damaged log is changed"
         );
         return world.reached("damage is refused");
     }
@@ -557,14 +557,14 @@ fn check_foreign(driver: &Driver, name: &str) {
         )
     };
     assert!(
-        open(driver.folder.disk.clone()).is_err(),
-        "the folder of another node is accepted"
+        open(driver.dir.disk.clone()).is_err(),
+        "the directory of another node is accepted"
     );
     let rest = FakeDisk::default();
-    rest.put(name, &driver.folder.disk.content(name));
+    rest.put(name, &driver.dir.disk.content(name));
     let started = open(rest).and_then(|mut storage| storage.identity(&Outside::caller()));
     assert!(
         started.is_err() || name.starts_with("received-"),
-        "the rest of a used folder counts as a new one"
+        "the rest of a used directory counts as a new one"
     );
 }

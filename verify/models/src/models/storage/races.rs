@@ -54,7 +54,7 @@ macro_rules! models {
 }
 
 const PAUSES: &str = "the end of a pause for the log";
-const MAKES_ROOM: &str = "the end of other work on files";
+const MAKES_SPACE: &str = "the end of other work on files";
 const AWAITS_FSYNC: &str = "other directory fsyncs";
 const AWAITS_JOB: &str = "a job of the storage";
 
@@ -74,13 +74,13 @@ pub const MODELS: &[Model] = models! {
     "storage-races-beside", Short, 2, &[BESIDE], " beside the log of another storage",
         &[WARNING, AWAITS_JOB];
     "storage-races-background", Short, 1, GROUPS, " with the background thread",
-        &[AWAITS_JOB, PAUSES, MAKES_ROOM];
+        &[AWAITS_JOB, PAUSES, MAKES_SPACE];
     "storage-races-long", Long, 2, GROUPS, " if the operations are long",
-        &[GIVES_WAY, MAKES_ROOM, ALL_CLEAR, FSYNC_FAILS, AWAITS_FSYNC, AWAITS_JOB];
+        &[GIVES_WAY, MAKES_SPACE, ALL_CLEAR, FSYNC_FAILS, AWAITS_FSYNC, AWAITS_JOB];
     "storage-races-long-background", Long, 1, GROUPS, " with a long job of the background thread",
         &[AWAITS_JOB, FSYNC_FAILS, AWAITS_FSYNC];
     "wider-storage-races", Wider, 2, GROUPS, ", in every interleaving of longer operations",
-        &[GIVES_WAY, MAKES_ROOM];
+        &[GIVES_WAY, MAKES_SPACE];
     "wider-storage-races-background", Wider, 1, GROUPS, ", in every interleaving with longer jobs",
         &[AWAITS_JOB];
 };
@@ -115,7 +115,7 @@ fn race(world: &World, case: &'static Case) {
         // Make an fsync take 1 ms, so that the background thread pauses if the log is busy.
         let monitor = scene.monitor.clone();
         let slow = move || pass(&monitor, "storage", Duration::from_millis(1));
-        scene.folder.controls().during_sync = Some(("log.next", Box::new(slow)));
+        scene.dir.controls().during_sync = Some(("log.next", Box::new(slow)));
     }
     for (side, operation) in case.operations.into_iter().enumerate() {
         // The storage's own thread runs the jobs.

@@ -9,7 +9,7 @@ use biglock::{
     StorageError, Stored, Time,
 };
 
-use super::folder::ModelFolder;
+use super::dir::ModelDirectory;
 use super::subject::Versions;
 
 /// The contents that a storage must have after all acknowledged writes.
@@ -77,7 +77,7 @@ impl Reference {
         let known = self.identity.get_or_insert_with(|| identity.clone());
         assert_eq!(
             *known, identity,
-            "the folder does not keep its identity, or its registry is ahead of its log"
+            "the directory does not keep its identity, or its registry is ahead of its log"
         );
         self.attempted = None;
         self.entries = self.entries.split_off(&found.log.first());
@@ -136,11 +136,10 @@ impl Reference {
 
     /// Checks that no obsolete file is still in use: neither a snapshot older than the current one,
     /// nor a log segment that ends before write number `write`.
-    pub fn check_retired(&self, folder: &ModelFolder, write: u64) {
+    pub fn check_retired(&self, dir: &ModelDirectory, write: u64) {
         let count = |prefix: &str, below: u64| {
             let limit = format!("{prefix}{below:012}");
-            folder
-                .list(prefix, ".biglock")
+            dir.list(prefix, ".biglock")
                 .iter()
                 .filter(|name| **name < limit)
                 .count()
@@ -148,7 +147,7 @@ impl Reference {
         assert!(
             count("log-", write + 1) <= 1
                 && count("snapshot-", self.stored.log.before().index) == 0,
-            "a file stays although a snapshot has replaced it: {folder:?}"
+            "a file stays although a snapshot has replaced it: {dir:?}"
         );
     }
 }

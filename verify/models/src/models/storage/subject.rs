@@ -13,8 +13,8 @@ use biglock::{
 };
 use biglock_doubles::disk::FakeDisk;
 
-use super::folder::ModelFolder;
-use super::{File, Folder};
+use super::dir::ModelDirectory;
+use super::{Directory, File};
 use crate::checker;
 
 pub enum Subject {
@@ -83,14 +83,14 @@ pub struct OtherLog {
 impl OtherLog {
     const NAME: &str = "other-log";
 
-    pub fn open(folder: &ModelFolder, versions: Versions) -> Result<OtherLog, StorageError> {
-        let exists = folder.disk.file(Self::NAME).is_some();
-        let number = exists.then(|| folder.disk.content(Self::NAME));
+    pub fn open(dir: &ModelDirectory, versions: Versions) -> Result<OtherLog, StorageError> {
+        let exists = dir.disk.file(Self::NAME).is_some();
+        let number = exists.then(|| dir.disk.content(Self::NAME));
         let number = number.and_then(|bytes| Some(u64::from_le_bytes(*bytes.first_chunk()?)));
         let known = number.and_then(|number| number.checked_sub(1));
         let file = match known {
-            Some(_) => folder.open(Self::NAME),
-            None => Self::create(folder, exists),
+            Some(_) => dir.open(Self::NAME),
+            None => Self::create(dir, exists),
         };
         let identity = Identity {
             folder: StorageId(1),
@@ -98,7 +98,7 @@ impl OtherLog {
         };
         let content = known.map(|index| versions.lock().unwrap()[index as usize].clone());
         let mut log = OtherLog {
-            disk: folder.disk.clone(),
+            disk: dir.disk.clone(),
             file: file.map_err(failed)?,
             versions,
             content: content.unwrap_or((Stored::default(), identity)),
@@ -110,12 +110,12 @@ impl OtherLog {
         Ok(log)
     }
 
-    fn create(folder: &ModelFolder, exists: bool) -> io::Result<Box<dyn File>> {
+    fn create(dir: &ModelDirectory, exists: bool) -> io::Result<Box<dyn File>> {
         if exists {
-            folder.remove(Self::NAME)?;
+            dir.remove(Self::NAME)?;
         }
-        let file = folder.create(Self::NAME)?;
-        folder.sync()?;
+        let file = dir.create(Self::NAME)?;
+        dir.sync()?;
         Ok(file)
     }
 
@@ -142,7 +142,7 @@ impl Storage for OtherLog {
             checker::yield_now();
         }
         // On a disk of limited size, a batch needs as much space as it would in a real log.
-        if self.disk.room().is_some() {
+        if self.disk.space().is_some() {
             let end = self.file.length().map_err(failed)?;
             let written = self.file.write_at(end, &codec::encode(&batch));
             if let Err(why) = written {

@@ -13,7 +13,7 @@ use biglock::{
 };
 use biglock_doubles::disk::State;
 
-use super::folder::ModelFolder;
+use super::dir::ModelDirectory;
 use super::reference::{Reference, check_data, filler, head, snapshot};
 use super::subject::{OtherLog, Subject};
 use crate::world::{World, at};
@@ -64,7 +64,7 @@ impl Layout {
             sizes.headroom = 0;
         }
         sizes.stride = 400;
-        sizes.piece = CHUNK;
+        sizes.chunk = CHUNK;
         sizes
     }
 
@@ -122,7 +122,7 @@ pub enum Step {
     /// Lets a minute pass.
     Idle,
     /// From now on, the disk has this many free bytes.
-    Room(usize),
+    Space(usize),
     /// Leaves a trace of a torn write behind the last record, so that `Reopen` starts a segment.
     Tear,
     /// Closes the storage.
@@ -154,7 +154,7 @@ pub struct Held {
 
 /// Runs workload steps on a storage in a fake directory, and tracks the expected contents.
 pub struct Driver {
-    pub folder: ModelFolder,
+    pub dir: ModelDirectory,
     pub layout: Layout,
     pub expected: Reference,
     pub open: Option<Open>,
@@ -179,7 +179,7 @@ impl Driver {
     /// Creates a driver for a disk in `state`. The storage stays closed until `Step::Reopen`.
     pub fn new(world: &World, layout: Layout, state: State, expected: Reference) -> Driver {
         Driver {
-            folder: ModelFolder::new(world, state),
+            dir: ModelDirectory::new(world, state),
             layout,
             expected,
             open: None,
@@ -295,15 +295,15 @@ impl Driver {
             Step::Release(place) => {
                 drop((place < self.held.len()).then(|| self.held.remove(place)))
             }
-            Step::Link => self.folder.link(),
+            Step::Link => self.dir.link(),
             Step::Jobs => self.opened().storage.run_jobs(),
             Step::Idle => pass(
                 &self.opened().storage.monitor(),
                 "disk",
                 Duration::from_secs(60),
             ),
-            Step::Room(bytes) => self.folder.disk.limit(Some(bytes)),
-            Step::Tear => self.folder.flip_bit(0, 30),
+            Step::Space(bytes) => self.dir.disk.limit(Some(bytes)),
+            Step::Tear => self.dir.flip_bit(0, 30),
             Step::Stop => self.stop(),
             Step::Close => self.close(),
             Step::Reopen => self.reopen()?,
@@ -377,7 +377,7 @@ impl Driver {
 
     /// Moves the recorded crash points to `moments`, with the contents that are expected now.
     pub fn record(&mut self) {
-        if let Some(tape) = &mut self.folder.controls().tape {
+        if let Some(tape) = &mut self.dir.controls().tape {
             let expected = Arc::new(self.expected.clone());
             self.moments
                 .extend(tape.drain(..).map(|state| (state, expected.clone())));
@@ -387,7 +387,7 @@ impl Driver {
     fn stop(&mut self) {
         self.held.clear();
         self.open = None;
-        self.folder.hand_over();
+        self.dir.hand_over();
     }
 
     fn close(&mut self) {
@@ -400,15 +400,15 @@ impl Driver {
 
     fn reopen(&mut self) -> Result<(), StorageError> {
         self.close();
-        self.folder.controls().is_closed = false;
-        let (folder, outside) = (Arc::new(self.folder.clone()), Outside::caller());
+        self.dir.controls().is_closed = false;
+        let (dir, outside) = (Arc::new(self.dir.clone()), Outside::caller());
         let (sizes, clock) = (self.layout.sizes(), Clock::manual());
         let mut storage = if self.layout.has_other_log() {
-            let mut log = OtherLog::open(&folder, self.expected.versions.clone())?;
+            let mut log = OtherLog::open(&dir, self.expected.versions.clone())?;
             log.is_slow = matches!(self.layout, Layout::OtherLog);
-            Subject::Files(WithSnapshotFiles::open_in(log, folder, sizes, clock)?.into())
+            Subject::Files(WithSnapshotFiles::open_in(log, dir, sizes, clock)?.into())
         } else {
-            Subject::Disk(DiskStorage::open_in(folder, NODE, sizes, clock)?.into())
+            Subject::Disk(DiskStorage::open_in(dir, NODE, sizes, clock)?.into())
         };
         if let Some(storage) = storage.disk().filter(|_| self.has_thread) {
             storage.start_thread()?;
@@ -436,15 +436,15 @@ impl Driver {
             storage
                 .disk()
                 .is_none_or(|storage| storage.is_new() == (self.expected.writes == 0)),
-            "only a folder without writes is new"
+            "only a directory without writes is new"
         );
         self.needed = self.expected.oldest_write();
         self.saved = None;
         self.transfer = store.partial().map(|partial| {
-            self.folder.world.reached("a transfer is resumed");
+            self.dir.world.reached("a transfer is resumed");
             assert!(
                 partial.received < partial.head.length,
-                "no piece can complete a resumed transfer"
+                "no chunk can complete a resumed transfer"
             );
             (
                 snapshot(partial.head.last, RECEIVED),
@@ -456,11 +456,11 @@ impl Driver {
             store,
             reader,
         });
-        let count = |suffix| self.folder.list("snapshot-", suffix).len();
+        let count = |suffix| self.dir.list("snapshot-", suffix).len();
         assert!(
-            self.folder.controls().has_failed || count("") == usize::from(found.snapshot.is_some()),
+            self.dir.controls().has_failed || count("") == usize::from(found.snapshot.is_some()),
             "a snapshot that the log does not name stays after a start: {:?}",
-            self.folder
+            self.dir
         );
         Ok(())
     }
@@ -481,9 +481,9 @@ impl Driver {
     /// Checks that a closed or idle storage has deleted all obsolete files. The check is skipped
     /// after an injected error, which may leave files behind.
     pub fn check_freed(&self) {
-        if !self.folder.controls().has_failed {
-            self.expected.check_retired(&self.folder, self.needed);
-            let mut old = self.folder.list("", ".old");
+        if !self.dir.controls().has_failed {
+            self.expected.check_retired(&self.dir, self.needed);
+            let mut old = self.dir.list("", ".old");
             // An obsolete snapshot is not unlinked while a reader has it open, so that the storage
             // can still find it and reclaim its space if the disk fills up.
             for Held { expected, .. } in &self.held {
@@ -497,8 +497,8 @@ impl Driver {
     /// Checks that a power failure now would lose no acknowledged write. Returns a driver for the
     /// storage that has recovered from that failure, on a copy of the disk.
     pub fn check_durable(&self) -> Driver {
-        let state = self.folder.disk.state().crashed(|_, _| false);
-        let world = &self.folder.world;
+        let state = self.dir.disk.state().crashed(|_, _| false);
+        let world = &self.dir.world;
         world.note("disk", "the power fails");
         let mut after = Driver::new(world, self.layout, state, self.expected.clone());
         after.run(&[Step::Reopen]);

@@ -94,7 +94,10 @@ fn commands(world: &World) {
     process.register_locks();
     let receiver = receiver_thread(world, &mut client.net.peers[0]);
     world.thread("apply", move |outside| {
-        process.node.apply_turn(outside).expect("the node runs");
+        process
+            .node
+            .apply_iteration(outside)
+            .expect("the node runs");
         while process.apply() {}
     });
     let there = world.clone();

@@ -61,7 +61,7 @@ fn direct_start(world: &World) {
     process.register_locks();
     let sender = Shared::new(net.peers[0].sender.take());
     sender.thread(world, "sender", |sender, outside| {
-        assert!(sender.turn(outside, |_, _| ()))
+        assert!(sender.run_once(outside, |_, _| ()))
     });
     let transports = std::iter::repeat_n(Arc::new(process.udp.clone()), 2);
     for ((name, message), udp) in ["leader", "caller"]

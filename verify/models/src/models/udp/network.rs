@@ -213,7 +213,7 @@ impl Peer {
     pub(super) fn receive(&mut self) -> usize {
         let receiver = self.receiver.as_mut().expect("no thread has it");
         assert!(
-            receiver.turn(&mut Outside::claim("receiver")),
+            receiver.run_once(&mut Outside::claim("receiver")),
             "the receiver ends without a stop"
         );
         receiver.incomplete()
@@ -340,7 +340,7 @@ impl Network {
             }
             let sender = sender.as_ref().expect("no thread has it");
             assert!(
-                sender.turn(&mut Outside::claim("sender"), Lookup::run),
+                sender.run_once(&mut Outside::claim("sender"), Lookup::run),
                 "the sender ends without a stop"
             );
         }

@@ -45,7 +45,7 @@ pub(crate) const MODELS: &[Model] = &[
         name: "pairs-udp-leader",
         property: "a leader answers each request that races with an event or follows a request",
         size: Size::Larger,
-        goals: &["apply turn", "sender turn", "a copy"],
+        goals: &["apply iteration", "sender iteration", "a copy"],
         body: |world| run(world, State::Leader, |_| true),
         ..PAIRS
     },
@@ -241,8 +241,8 @@ fn is_chunk(outcome: &Outcome) -> bool {
 /// The events that race with the receiver thread. A backup thread, if there is one, runs
 /// concurrently with both. There is no disk event, because writes complete instantly.
 const EVENTS: [&str; 5] = [
-    "apply turn",
-    "sender turn",
+    "apply iteration",
+    "sender iteration",
     TIMER,
     STOP_OF_NODE,
     STOP_OF_TRANSPORT,
@@ -288,16 +288,17 @@ fn arrive(client: &mut Client, xid: u64, ask: &AnyAsk) {
 fn prepare(event: &'static str, process: Process, sender: Shared<Sender>) -> Option<Racer> {
     let outside = || Outside::claim("operator");
     Some(match event {
-        "apply turn" => {
+        "apply iteration" => {
             process.record().has_apply_work.then_some(())?;
             ("apply", Box::new(move || _ = process.apply()))
         }
-        "sender turn" => {
+        "sender iteration" => {
             while process.apply() {}
             process.due().0.is_zero().then_some(())?;
             let outside = || Outside::claim("sender");
-            let turn = move || sender.with(|sender| _ = sender.turn(&mut outside(), Lookup::run));
-            ("sender", Box::new(turn))
+            let iteration =
+                move || sender.with(|sender| _ = sender.run_once(&mut outside(), Lookup::run));
+            ("sender", Box::new(iteration))
         }
         TIMER => (
             "time",
@@ -348,7 +349,8 @@ fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
     }
     let receiver = Shared::new(client.net.peers[0].receiver.take());
     let lent = receiver.clone();
-    let receive = move || lent.with(|receiver| _ = receiver.turn(&mut Outside::claim("receiver")));
+    let receive =
+        move || lent.with(|receiver| _ = receiver.run_once(&mut Outside::claim("receiver")));
     let locks: [&dyn BarrierLock; 2] = [&*process.udp, &*process.node];
     race::run(world, &locks, [("receiver", Box::new(receive)), other]);
     work(&process);
@@ -555,10 +557,10 @@ fn end(client: &mut Client) {
     }
     let peer = &mut client.net.peers[0];
     let continues = [
-        (peer.sender.take()).map(|sender| sender.turn(outside, Lookup::run)),
-        (peer.checks.take()).map(|checks| checks.turn(outside)),
+        (peer.sender.take()).map(|sender| sender.run_once(outside, Lookup::run)),
+        (peer.checks.take()).map(|checks| checks.run_once(outside)),
         // Dropping the receiver joins the backup thread.
-        (peer.receiver.take()).map(|mut receiver| receiver.turn(outside)),
+        (peer.receiver.take()).map(|mut receiver| receiver.run_once(outside)),
     ];
     assert!(
         !continues.contains(&Some(true)),

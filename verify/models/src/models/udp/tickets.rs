@@ -112,7 +112,7 @@ fn table(world: &World) {
     for process in 4..2 + processes {
         send(now, &mut Tickets::new(process, 0), &mut node);
     }
-    let has_room = processes - u64::from(pause == 2 * PERIOD) <= PEERS;
+    let has_capacity = processes - u64::from(pause == 2 * PERIOD) <= PEERS;
     let replay = |now, node: &mut Tickets| {
         for header in &accepted {
             assert!(
@@ -123,10 +123,10 @@ fn table(world: &World) {
     };
     assert_eq!(
         accepts(now, &mut node, withheld),
-        has_room,
+        has_capacity,
         "tickets remain valid exactly while the table has room"
     );
-    if has_room {
+    if has_capacity {
         let header = node.outgoing(now, address(2), &[0]);
         assert_eq!(header.kind, Kind::Datagram, "a known process is forgotten");
     }

@@ -130,7 +130,10 @@ fn registration(world: &World) {
     let proposer = process.clone();
     world.thread("caller", move |outside| propose(&proposer, outside, 1));
     world.thread("apply", move |outside| {
-        process.node.apply_turn(outside).expect("the node runs");
+        process
+            .node
+            .apply_iteration(outside)
+            .expect("the node runs");
         while process.apply() {}
     });
     let there = world.clone();
@@ -229,10 +232,10 @@ fn slices(world: &World) {
     world.finally_with(move |world| {
         let (node, outside) = (&process.node, &mut Outside::claim("leader"));
         let is_rest_due = node.monitor().enter(outside, "read the timer", |state| {
-            state.upkeep_due().is_some_and(|due| due <= state.now())
+            state.tick_due().is_some_and(|due| due <= state.now())
         });
         if is_rest_due {
-            node.leader_turn(outside).expect("the node runs");
+            node.leader_iteration(outside).expect("the node runs");
         }
         while process.apply() {}
         client.net.pass(Duration::ZERO);
@@ -279,12 +282,12 @@ fn stop(world: &World) {
     world.thread(
         "apply",
         move |outside| {
-            while applier.apply_turn(outside).is_ok() {}
+            while applier.apply_iteration(outside).is_ok() {}
         },
     );
     world.thread("leader", move |outside| {
         pass_time(&leader, REST);
-        let _ = leader.leader_turn(outside);
+        let _ = leader.leader_iteration(outside);
     });
     world.thread("shutdown", move |outside| {
         stopper.stop(outside, Stopped::Shutdown);

@@ -124,7 +124,7 @@ fn starts(world: &World) {
     let (first, given) = (world.choose(lists), world.choose(lists));
     let changes = world.choose([&lists[..0], &lists[2..3], &lists[2..4], &lists[3..5]]);
     // Also try a storage from an earlier release, which did not record the initial members.
-    let has_founders = world.choose([true, false]);
+    let has_initial = world.choose([true, false]);
     let is_bound = world.choose([true, false]);
     world.explore();
     let voting = |ids: &[u64]| Members::voting(ids.iter().copied().map(NodeId));
@@ -133,7 +133,7 @@ fn starts(world: &World) {
     assert!(refused, "a node starts with too small messages");
     start(&mut stored, first, 1024).expect("a new node starts");
     stored.hard_state.term = noop(1).term;
-    stored.founders.take_if(|_| !has_founders);
+    stored.founders.take_if(|_| !has_initial);
     let mut stored = stored.with_entries(changes.iter().map(|ids| Entry {
         payload: Payload::Members(voting(ids)),
         ..noop(1)
@@ -146,16 +146,20 @@ fn starts(world: &World) {
     stored.identity = Some(Identity { folder, registry });
     let (before, latest) = (stored.clone(), changes.last().copied());
     let may_start = latest == Some(given)
-        || if has_founders {
+        || if has_initial {
             given == first || is_bound && given.len() > 2 && latest.unwrap_or(first).len() > 2
         } else {
             given.is_empty() || latest.is_none()
         };
-    let founders = if has_founders { first } else { given };
+    let initial_members = if has_initial { first } else { given };
     match start(&mut stored, given, 1025) {
         Ok(members) if may_start => {
-            assert_eq!(members, voting(latest.unwrap_or(founders)), "the members");
-            assert_eq!(stored, before.with_founders(Some(voting(founders))));
+            assert_eq!(
+                members,
+                voting(latest.unwrap_or(initial_members)),
+                "the members"
+            );
+            assert_eq!(stored, before.with_founders(Some(voting(initial_members))));
             world.reached("starts");
         }
         Err(StartError::OtherMembers(_)) if !may_start => {

@@ -139,7 +139,7 @@ fn a_missing_commit_repository_or_git_is_an_error_with_a_remedy() {
     let program = "biglock-no-such-program";
     let error = Git { program, root }.changed_since("HEAD").unwrap_err();
     assert!(error.contains("Install git"), "{error}");
-    // Without this file, git would look for a repository in the folders above.
+    // Without this file, git would look for a repository in the directories above.
     fs::remove_dir_all(root.join(".git")).unwrap();
     repository.add(".git", "gitdir: nowhere");
     let error = Changes::since(root, "HEAD").unwrap_err();

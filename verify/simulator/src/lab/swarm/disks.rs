@@ -80,10 +80,10 @@ impl Swarm {
     /// Leaves little or no space for snapshots, either on this node's disk or on all disks. Half of
     /// the time, an affected node is then asked for a snapshot or a backup.
     pub(super) fn fill_disks(&mut self, id: NodeId) {
-        let (all, room) = (self.ids(), self.choose(&[0, 0, 150, 300, 600]));
+        let (all, space) = (self.ids(), self.choose(&[0, 0, 150, 300, 600]));
         for id in self.choose(&[vec![id], all]) {
-            (self.sim).act(format!("server {} has room for {room} bytes", id.0));
-            self.sim.disk(id).limit(Some(room));
+            (self.sim).act(format!("server {} has space for {space} bytes", id.0));
+            self.sim.disk(id).limit(Some(space));
             match self.sim.random().u8(..4) {
                 0 => drop(self.call(id, Call::Snapshot)),
                 1 => drop(self.call(id, Call::Backup)),
@@ -95,7 +95,7 @@ impl Swarm {
     pub(super) fn free_disks(&mut self) {
         for id in self.ids() {
             if self.sim.disk(id).is_full() {
-                self.sim.act(format!("server {} has room again", id.0));
+                self.sim.act(format!("server {} has space again", id.0));
                 self.sim.disk(id).limit(None);
             }
         }
@@ -139,9 +139,9 @@ impl Swarm {
             }
             3 => {
                 disk.damage_up_to(u64::MAX, u64::MAX);
-                let error = StorageError::new("the folder is lost");
+                let error = StorageError::new("the directory is lost");
                 self.sim.call(id, |node, now| node.data_lost(now, error));
-                "loses its folder"
+                "loses its directory"
             }
             4 => {
                 disk.damage_up_to(u64::MAX, u64::MAX);
@@ -169,7 +169,7 @@ impl Swarm {
             );
             assert!(
                 machine.disk.was_full() || seen.disk_abandoned_snapshots == 0,
-                "{id} reports a full disk, and its disk has room"
+                "{id} reports a full disk, and its disk has space"
             );
             assert!(
                 seen.disk_lacks_room == 1 || !node.raft.pauses_snapshots(),

@@ -36,7 +36,7 @@ pub(super) enum Fault {
     WrongChecks,
     Backup,
     Misdirect,
-    ForeignFolder,
+    ForeignDirectory,
     ClockJump,
     EarlyCampaign,
     AnyChange,
@@ -49,7 +49,7 @@ pub(super) enum Fault {
 
 impl Fault {
     pub(super) fn needs_another_cluster(self) -> bool {
-        matches!(self, Fault::Misdirect | Fault::ForeignFolder)
+        matches!(self, Fault::Misdirect | Fault::ForeignDirectory)
     }
 }
 
@@ -82,7 +82,7 @@ impl Swarm {
             WrongChecks,
             Backup,
             Misdirect,
-            ForeignFolder,
+            ForeignDirectory,
             Pause,
             AfterRoleChange,
         ];
@@ -93,7 +93,9 @@ impl Swarm {
         }
         if matches!(self.focus, Focus::WrongStarts | Focus::OldImages) {
             // These tests need their initial members, and the data directories that they give them.
-            kinds.retain(|kind| !matches!(kind, ChangeMembers | Replace | Diverge | ForeignFolder));
+            kinds.retain(|kind| {
+                !matches!(kind, ChangeMembers | Replace | Diverge | ForeignDirectory)
+            });
         }
         kinds.retain(|_| self.focus != Focus::Schedules && self.one_in(3));
         kinds.extend(match self.focus {
@@ -232,7 +234,7 @@ impl Swarm {
             Fault::WrongChecks => self.falsify_checks(),
             Fault::Backup => drop(self.call(id, Call::Backup)),
             Fault::Misdirect => self.misdirect(200),
-            Fault::ForeignFolder => self.bring_foreign_folder(id),
+            Fault::ForeignDirectory => self.bring_foreign_dir(id),
             Fault::ClockJump => self.jump_clock(id),
             Fault::EarlyCampaign => self.campaign_early(id),
             Fault::AnyChange => self.request_any_change(id),

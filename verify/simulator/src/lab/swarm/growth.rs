@@ -26,7 +26,7 @@ const MACHINES: u64 = 7;
 /// What the simulated operator knows about the machines. Only the `growth` test fills this in.
 #[derive(Default)]
 pub(super) struct Fleet {
-    pub(super) founders: Members,
+    pub(super) initial_members: Members,
     /// The machines that are not yet in use or were taken out of service. `repair` does not start
     /// them.
     pub(super) offline: BTreeSet<NodeId>,
@@ -84,7 +84,7 @@ impl Swarm {
         // Disable random membership changes. `grow` makes its own, because it must take reused node
         // IDs into account.
         (self.kinds).retain(|kind| !matches!(kind, Fault::Replace | Fault::ChangeMembers));
-        self.fleet.founders = self.committed_members();
+        self.fleet.initial_members = self.committed_members();
         for id in (self.ids().len() as u64 + 1..=MACHINES).map(NodeId) {
             let machine = Machine::new(id, Settings::new(id, Members::default()), self.new_disk());
             self.sim.machines.insert(id, machine);
@@ -92,7 +92,7 @@ impl Swarm {
         }
         // Sometimes cut off a node to delay the first registry of data directories, which the
         // leader creates only after every member has reported its directory.
-        if self.fleet.founders.len() > 2 && self.one_in(2) {
+        if self.fleet.initial_members.len() > 2 && self.one_in(2) {
             self.let_any_node_lag();
         }
     }
@@ -230,11 +230,11 @@ impl Swarm {
                 self.reconnect(id);
             }
         }
-        let (members, founders) = (self.committed_members(), &self.fleet.founders);
-        let has_grown = founders.len() == 1 && members.voters().count() >= 3;
-        let has_founder = founders.ids().any(|id| members.contains(id));
+        let (members, initial_members) = (self.committed_members(), &self.fleet.initial_members);
+        let has_grown = initial_members.len() == 1 && members.voters().count() >= 3;
+        let has_initial_member = initial_members.ids().any(|id| members.contains(id));
         self.sim.context.reaches(Reached::GrowthFromOne, has_grown);
-        (self.sim.context).reaches(Reached::FoundersReplaced, !has_founder);
+        (self.sim.context).reaches(Reached::InitialMembersReplaced, !has_initial_member);
     }
 
     fn force_promotion(&mut self, id: NodeId) {

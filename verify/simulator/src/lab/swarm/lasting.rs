@@ -27,7 +27,7 @@ const LASTING: [(Fault, u32); 10] = [
     (Fault::Crash, 6),
     (Fault::Degrade, 8),
     (Fault::SlowDisks, 8),
-    (Fault::ForeignFolder, 12),
+    (Fault::ForeignDirectory, 12),
 ];
 
 /// A call that takes longer than this is considered hung.

@@ -18,8 +18,13 @@ impl Swarm {
     /// The members according to the committed entries.
     pub(super) fn committed_members(&self) -> Members {
         let mut first_lists = self.sim.machines.values().map(|it| &it.settings.members);
-        let founders = first_lists.find(|members| !members.is_empty());
-        let members = self.sim.context.checks.committed_members().or(founders);
+        let initial_members = first_lists.find(|members| !members.is_empty());
+        let members = self
+            .sim
+            .context
+            .checks
+            .committed_members()
+            .or(initial_members);
         members.expect("a cluster has members").clone()
     }
 

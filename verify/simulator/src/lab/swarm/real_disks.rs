@@ -154,8 +154,8 @@ impl Swarm {
         self.sim
             .act(format!("a file of server {} is damaged", id.0));
         self.sim.disk(id).mark_failed();
-        let (folder, (file, offset)) = (self.real_disk(id).folder.clone(), target);
-        folder.flip_bit(file, offset);
+        let (dir, (file, offset)) = (self.real_disk(id).dir.clone(), target);
+        dir.flip_bit(file, offset);
         self.start(lagging);
         if self.one_in(4) {
             self.call(id, Call::Backup);
@@ -172,7 +172,7 @@ impl Swarm {
             }
         } else {
             // Undo the flip, because a node is not guaranteed to restart with unrepaired damage.
-            folder.flip_bit(file, offset);
+            dir.flip_bit(file, offset);
         }
     }
 }

@@ -50,7 +50,7 @@ fn calls_have_ended(sim: &Sim) -> bool {
 fn unfinished(sim: &Sim) -> Option<&'static str> {
     match settled(sim) {
         None => Some("the members do not catch up"),
-        Some(leader) if !is_registered(sim, leader) => Some("a folder is not registered"),
+        Some(leader) if !is_registered(sim, leader) => Some("a directory is not registered"),
         _ => (!sim.clients_are_idle() || !calls_have_ended(sim)).then_some("calls do not end"),
     }
 }

@@ -101,7 +101,7 @@ impl Swarm {
             replaced_at: self.sim.last_committed(),
             ..Predecessor::default()
         };
-        let (mut members, mut registry) = (&self.fleet.founders, None::<Registry>);
+        let (mut members, mut registry) = (&self.fleet.initial_members, None::<Registry>);
         let mut is_initial = true;
         let committed = &self.sim.context.checks.invariants.committed;
         for (index, entry) in committed.entries(1..=former.replaced_at) {

@@ -30,20 +30,20 @@ enum Mistake {
 
 pub(super) fn run(seed: u64) -> Goals {
     let mut swarm = Swarm::new(seed, Focus::WrongStarts);
-    let founders = swarm.committed_members();
+    let initial_members = swarm.committed_members();
     if swarm.one_in(2) {
-        swarm.start_with_another_list(&founders);
+        swarm.start_with_another_list(&initial_members);
     }
     swarm.sim.context.checks.has_old_images = true;
     swarm.add_clients();
     for _ in 0..3 {
         swarm.cause_faults(2);
         if swarm.settle() {
-            swarm.start_without_data(&founders);
+            swarm.start_without_data(&initial_members);
         }
     }
     if swarm.shared.pre_vote && swarm.settle() {
-        swarm.move_carelessly(&founders);
+        swarm.move_carelessly(&initial_members);
     }
     if swarm.settle() {
         swarm.promote_an_absent_node();
@@ -69,10 +69,10 @@ impl Swarm {
         self.start(id);
     }
 
-    /// Gives one founder a longer or shorter list, or starts it as a joining node. No election may
-    /// begin until its list is corrected.
-    fn start_with_another_list(&mut self, founders: &Members) {
-        let mut ids = Vec::from_iter(founders.ids());
+    /// Gives one initial member a longer or shorter list, or starts it as a joining node. No
+    /// election may begin until its list is corrected.
+    fn start_with_another_list(&mut self, initial_members: &Members) {
+        let mut ids = Vec::from_iter(initial_members.ids());
         self.sim.random().shuffle(&mut ids);
         let lists = [
             Members::voting(self.sim.ids()),
@@ -89,17 +89,17 @@ impl Swarm {
         );
         self.sim.context.reaches(Reached::DifferingLists, true);
         let disk = self.new_disk();
-        self.restart_with(id, disk, founders);
+        self.restart_with(id, disk, initial_members);
     }
 
     /// Commits entries that some members miss. Then starts those members together with nodes that
     /// have lost these entries.
-    fn start_without_data(&mut self, founders: &Members) {
-        let mut ids = Vec::from_iter(founders.ids());
+    fn start_without_data(&mut self, initial_members: &Members) {
+        let mut ids = Vec::from_iter(initial_members.ids());
         self.sim.random().shuffle(&mut ids);
-        let spare = ids.len() - founders.majority();
+        let spare = ids.len() - initial_members.majority();
         let (lagging, others) = ids.split_at(self.choose(&[spare, spare, 0]));
-        let (wrong, intact) = others.split_at(founders.majority() - lagging.len());
+        let (wrong, intact) = others.split_at(initial_members.majority() - lagging.len());
         let copies = Vec::from_iter(wrong.iter().map(|&id| self.sim.disk(id).file_copy()));
         if !self.commit_without(lagging, intact[0]) {
             return;
@@ -111,13 +111,17 @@ impl Swarm {
         let originals = Vec::from_iter(wrong.iter().map(|&id| self.sim.disk(id).clone()));
         for (&id, copy) in wrong.iter().zip(copies) {
             let (disk, members, goal) = match mistake {
-                Mistake::Wiped => (self.new_disk(), founders, Reached::WipedFounder),
+                Mistake::Wiped => (
+                    self.new_disk(),
+                    initial_members,
+                    Reached::WipedInitialMember,
+                ),
                 Mistake::Joining => (
                     self.new_disk(),
                     &Members::default(),
                     Reached::EmptyJoinerWithUsedId,
                 ),
-                Mistake::OldCopy => (copy, founders, Reached::OldCopy),
+                Mistake::OldCopy => (copy, initial_members, Reached::OldCopy),
             };
             self.restart_with(id, disk, members);
             self.sim.context.reaches(goal, true);
@@ -135,21 +139,24 @@ impl Swarm {
             Mistake::Joining => {}
         }
         for (&id, original) in wrong.iter().zip(originals) {
-            self.restart_with(id, original, founders);
+            self.restart_with(id, original, initial_members);
         }
     }
 
     /// Restarts a follower on a copy that lacks entries which its leader has counted. The follower
     /// must catch up. If the leader crashes before that, the copy must not elect another one.
-    fn move_carelessly(&mut self, founders: &Members) {
+    fn move_carelessly(&mut self, initial_members: &Members) {
         let leader = self.any_leader();
-        let mut ids = Vec::from_iter(founders.ids().filter(|&id| id != leader));
+        let mut ids = Vec::from_iter(initial_members.ids().filter(|&id| id != leader));
         self.sim.random().shuffle(&mut ids);
-        let (id, lagging) = (ids[0], &ids[1..=founders.len() - founders.majority()]);
+        let (id, lagging) = (
+            ids[0],
+            &ids[1..=initial_members.len() - initial_members.majority()],
+        );
         let (copy, term) = (self.sim.disk(id).file_copy(), self.sim.term(leader));
         lagging.iter().for_each(|&id| self.sim.crash(id));
         self.work_for(TIMEOUT / 2);
-        self.restart_with(id, copy, founders);
+        self.restart_with(id, copy, initial_members);
         if self.one_in(2) {
             let pause = self.pause(&[20, 40, 80]);
             self.sim.run_for(pause);

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use biglock::node::Responder;
-use biglock::raft::{Body, LongMessages, Payload, Raft, Room};
+use biglock::raft::{Body, LongMessages, Payload, Raft, UsableSpace};
 use biglock::{Message, Outside, SessionRequest};
 use biglock_site::Setup;
 use biglock_udp::codec::{AnyAsk, MAX_LONG};
@@ -56,8 +56,8 @@ fn limit_replication(setup: &mut Setup, last: Arc<AtomicU64>) {
         if let (1, Body::AppendEntries { prev, entries, .. }) =
             (message.from.0, message.body.inner_mut())
         {
-            let room = last.load(Relaxed).saturating_sub(prev.index) as usize;
-            *entries = entries.part(0..room.min(entries.len()));
+            let space = last.load(Relaxed).saturating_sub(prev.index) as usize;
+            *entries = entries.part(0..space.min(entries.len()));
         }
         message
     };
@@ -359,27 +359,27 @@ fn after_close_or_the_drop_of_the_last_clone_calls_finish_and_the_session_is_clo
 fn a_late_refusal_is_in_doubt() {
     for has_new_leader in [false, true] {
         let mut world = World::warm();
-        let set_room = |world: &mut World, left| {
+        let set_space = |world: &mut World, left| {
             for host in ALL {
-                let (monitor, room) = (
+                let (monitor, space) = (
                     world.machine(*host).node().monitor(),
-                    Room {
+                    UsableSpace {
                         left,
                         ceiling: left,
                     },
                 );
-                monitor.enter(&mut Outside::caller(), "set the room", |it| {
-                    it.raft.set_room(room)
+                monitor.enter(&mut Outside::caller(), "set the space", |it| {
+                    it.raft.set_space(space)
                 });
             }
         };
-        set_room(&mut world, 0);
+        set_space(&mut world, 0);
         world.run_for(ms(1000));
         world.node(1).uplink.delay = ms(3000);
         let call = world.start(COMMAND);
         world.run_for(ms(10));
         if has_new_leader {
-            set_room(&mut world, u64::MAX);
+            set_space(&mut world, u64::MAX);
             world.set_work(&[2], ms(5000));
             world.elect(2);
         }

@@ -107,19 +107,22 @@ impl Request {
 impl Requests {
     /// Returns the request in this datagram, or the one that it completes.
     fn decode(&mut self, Datagram { from, to, bytes }: &Datagram) -> Option<ClientRequest<AnyAsk>> {
-        let Some((sender, node, Part::Piece(piece))) = codec::decode_part(bytes, CLUSTER).unwrap()
+        let Some((sender, node, Part::Piece(fragment))) =
+            codec::decode_part(bytes, CLUSTER).unwrap()
         else {
             return codec::decode_client_request(bytes, CLUSTER).ok()?;
         };
-        let pieces = self
+        let fragments = self
             .uploads
-            .entry((*from, host_of(*to), piece.transfer))
+            .entry((*from, host_of(*to), fragment.transfer))
             .or_default();
-        let is_new = pieces.insert(piece.index, piece.bytes.into()).is_none();
-        if !is_new || (pieces.len() as u32) < piece.total.div_ceil(piece.size.into()) {
+        let is_new = fragments
+            .insert(fragment.index, fragment.bytes.into())
+            .is_none();
+        if !is_new || (fragments.len() as u32) < fragment.total.div_ceil(fragment.size.into()) {
             return None;
         }
-        let content = Vec::from_iter(pieces.values_mut().map(std::mem::take)).concat();
+        let content = Vec::from_iter(fragments.values_mut().map(std::mem::take)).concat();
         match codec::decode_content(content, sender, node).unwrap() {
             Content::Request(request) => Some(request),
             other => panic!("a client sends {other:?}"),

@@ -9,8 +9,8 @@ use super::*;
 /// Whether `repeat` started this process, in which case `CARGO_MANIFEST_DIR` is the temporary
 /// directory. When `cargo test` runs the helper tests directly, they must do nothing.
 fn is_helper() -> bool {
-    let folder = env::var_os("CARGO_MANIFEST_DIR");
-    folder.is_some_and(|folder| Path::new(&folder) == env::temp_dir())
+    let dir = env::var_os("CARGO_MANIFEST_DIR");
+    dir.is_some_and(|dir| Path::new(&dir) == env::temp_dir())
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn helper_that_never_ends() {
 
 fn helper(name: &str) -> Test {
     Test {
-        folder: env::temp_dir(),
+        dir: env::temp_dir(),
         program: env::current_exe().expect("a program"),
         name: format!("runs::tests::{name}"),
     }

@@ -40,7 +40,7 @@ const TARGETS: [&str; 4] = ["--bench", "--bin", "--example", "--test"];
 /// A workspace of the repository.
 struct Workspace {
     /// The workspace's directory, relative to the repository root.
-    folder: String,
+    dir: String,
     /// The workspace's packages, as JSON from `cargo metadata`.
     packages: Vec<Value>,
     aliases: Vec<String>,
@@ -49,15 +49,15 @@ struct Workspace {
 fn workspaces() -> Vec<Workspace> {
     let paths = paths();
     let workspace = |manifest: &String| {
-        let folder = manifest.strip_suffix("Cargo.toml")?;
+        let dir = manifest.strip_suffix("Cargo.toml")?;
         let table: toml::Table = read(manifest).parse().expect(manifest);
         table.get("workspace")?;
-        let config = format!("{folder}.cargo/config.toml");
+        let config = format!("{dir}.cargo/config.toml");
         let config = paths.contains(&config).then(|| read(&config));
-        let config: toml::Table = config.unwrap_or_default().parse().expect(folder);
+        let config: toml::Table = config.unwrap_or_default().parse().expect(dir);
         let aliases = config.get("alias").and_then(toml::Value::as_table);
         Some(Workspace {
-            folder: folder.trim_end_matches('/').into(),
+            dir: dir.trim_end_matches('/').into(),
             packages: packages(manifest),
             aliases: Vec::from_iter(aliases.into_iter().flat_map(toml::Table::keys).cloned()),
         })
@@ -111,8 +111,8 @@ fn check_in(workspace: &Workspace, arguments: &[String]) -> Result<(), String> {
             }
         }
     }
-    match values("--path").find(|path| !root().join(&workspace.folder).join(path).is_dir()) {
-        Some(path) => Err(format!("there is no folder {path}")),
+    match values("--path").find(|path| !root().join(&workspace.dir).join(path).is_dir()) {
+        Some(path) => Err(format!("there is no directory {path}")),
         None => Ok(()),
     }
 }
@@ -121,9 +121,9 @@ fn check_in(workspace: &Workspace, arguments: &[String]) -> Result<(), String> {
 /// Otherwise any workspace will do, because the surrounding prose may say where to run it.
 fn cargo(workspaces: &[Workspace], command: &Command) -> Option<Result<(), String>> {
     let arguments = command.arguments("cargo", &[])?;
-    let folder = command.folder.as_deref();
-    let here = workspaces.iter().find(|one| Some(&*one.folder) == folder);
-    let main = workspaces.iter().find(|one| one.folder.is_empty());
+    let dir = command.dir.as_deref();
+    let here = workspaces.iter().find(|one| Some(&*one.dir) == dir);
+    let main = workspaces.iter().find(|one| one.dir.is_empty());
     let result = check_in(here.or(main).expect("a workspace"), &arguments);
     let mut others = workspaces.iter().filter(|_| here.is_none());
     let fits_another = others.any(|other| check_in(other, &arguments).is_ok());
@@ -151,7 +151,7 @@ fn cargo_has_the_aliases_packages_and_targets_on_the_pages() {
         (4, "--test paper"),
         (5, "--example absent"),
         (6, "--bin hops"),
-        (7, "folder absent"),
+        (7, "directory absent"),
         (8, "--bench hops"),
     ]);
 }
@@ -181,8 +181,8 @@ fn just_has_the_recipes_on_the_pages() {
 /// `.ci/run`, the first argument must also be a mode that the script's header comment lists.
 fn script(paths: &[String], command: &Command) -> Option<Result<(), String>> {
     let program = &command.words[0];
-    let (folder, _) = program.split_once('/')?;
-    let is_script = folder == ".ci" || !command.is_inline && paths.iter().any(|p| p == folder);
+    let (dir, _) = program.split_once('/')?;
+    let is_script = dir == ".ci" || !command.is_inline && paths.iter().any(|p| p == dir);
     if !is_script || program.ends_with('/') {
         return None;
     }

@@ -11,7 +11,7 @@ use biglock_raft::{Batch, Stored};
 use redb::{BackendError, Builder, StorageBackend};
 
 use super::writer::{BLOCK, OldStorage};
-use crate::disk::files::RealFolder;
+use crate::disk::files::RealDirectory;
 use crate::disk::log::state::State;
 use crate::disk::log::write_numbers::{LastWrites, WriteNumbers};
 use crate::disk::tests::{NODE, entries, snapshot, vote};
@@ -45,7 +45,7 @@ struct Tape {
 struct Disk {
     tape: Arc<Mutex<Tape>>,
     /// Its size, in bytes.
-    room: Option<u64>,
+    space: Option<u64>,
 }
 
 impl StorageBackend for Disk {
@@ -60,7 +60,7 @@ impl StorageBackend for Disk {
     }
 
     fn set_len(&self, length: u64) -> Result<(), BackendError> {
-        if self.room.is_some_and(|room| length > room) {
+        if self.space.is_some_and(|space| length > space) {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         let mut tape = self.tape.lock().unwrap();
@@ -87,29 +87,29 @@ impl StorageBackend for Disk {
     }
 }
 
-/// A new node's storage on that disk, and the folder with the file beside it.
+/// A new node's storage on that disk, and the directory with the file beside it.
 fn store(disk: &Disk) -> (OldStorage, tempfile::TempDir) {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let database = Builder::new()
         .set_cache_size(CACHE)
         .create_with_backend(disk.clone())
         .unwrap();
-    let storage = OldStorage::over(database, State::new(NODE), folder.path());
-    (storage, folder)
+    let storage = OldStorage::over(database, State::new(NODE), dir.path());
+    (storage, dir)
 }
 
 /// The file with the numbers of the writes.
-fn numbers(folder: &Path) -> (WriteNumbers, Option<LastWrites>) {
-    WriteNumbers::open(Arc::new(RealFolder::make(folder).unwrap())).unwrap()
+fn numbers(dir: &Path) -> (WriteNumbers, Option<LastWrites>) {
+    WriteNumbers::open(Arc::new(RealDirectory::make(dir).unwrap())).unwrap()
 }
 
 #[test]
 fn a_full_disk_is_an_error_and_what_was_acknowledged_is_there() {
     let disk = Disk {
-        room: Some(6 << 20),
+        space: Some(6 << 20),
         ..Disk::default()
     };
-    let (mut storage, _folder) = store(&disk);
+    let (mut storage, _dir) = store(&disk);
     let mut acknowledged = Stored::default();
     let error = loop {
         let next = acknowledged.log.last().index + 1;
@@ -121,8 +121,8 @@ fn a_full_disk_is_an_error_and_what_was_acknowledged_is_there() {
     };
     assert!(error.contains("space"), "{error}");
     assert!(acknowledged.log.last().index > 1_000);
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join(DATABASE);
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join(DATABASE);
     // Both when the process is killed then, and when it ends normally.
     for _ in 0..2 {
         fs::write(&file, &disk.tape.lock().unwrap().now).unwrap();
@@ -315,8 +315,8 @@ fn lived(killed: bool) -> (Vec<u8>, Stored, Option<LastWrites>) {
 
 #[test]
 fn damage_never_hides_an_acknowledged_write() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join(DATABASE);
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join(DATABASE);
     let mut random = fastrand::Rng::with_seed(2);
     for killed in [false, true] {
         let (image, stored, last) = lived(killed);
@@ -367,8 +367,8 @@ fn damage_never_hides_an_acknowledged_write() {
 /// after a crash would return to.
 #[test]
 fn a_flipped_byte_in_a_record_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join(DATABASE);
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join(DATABASE);
     for killed in [false, true] {
         let (image, _, last) = lived(killed);
         // The payload of the last entries, wherever redb has stored it.

@@ -3,19 +3,19 @@
 use std::fs;
 use std::path::Path;
 
-use biglock_doubles::data_folder::{WRITES, entry, load, open, refusal, snapshot, state};
+use biglock_doubles::data_dir::{WRITES, entry, load, open, refusal, snapshot, state};
 use biglock_raft::{Batch, Stored};
 use redb::Database;
 
-use super::{FILE, edit, filled, folder, old, refused};
+use super::{FILE, dir, edit, filled, old, refused};
 use crate::redb_import::tables::{LOG, SNAPSHOT};
 
 #[test]
-fn another_nodes_folder_is_refused_and_not_changed() {
-    let folder = folder();
+fn another_nodes_directory_is_refused_and_not_changed() {
+    let dir = dir();
     let vote = Batch::new(state(5, Some(1)));
-    old(folder.path(), 1).write(&vote).unwrap();
-    let error = refusal(folder.path(), 2);
+    old(dir.path(), 1).write(&vote).unwrap();
+    let error = refusal(dir.path(), 2);
     for part in [
         FILE,
         "belongs to node 1",
@@ -24,38 +24,38 @@ fn another_nodes_folder_is_refused_and_not_changed() {
     ] {
         assert!(error.contains(part), "{part:?} is not in {error:?}");
     }
-    let stored = load(&mut open(folder.path(), 1));
+    let stored = load(&mut open(dir.path(), 1));
     assert_eq!(stored, Stored::new(state(5, Some(1))));
 }
 
 #[test]
 fn a_log_with_a_gap_is_refused_and_not_changed() {
     for index in [3, 4, 5] {
-        let folder = filled();
-        edit(folder.path(), LOG, |table| {
+        let dir = filled();
+        edit(dir.path(), LOG, |table| {
             table.remove(index).unwrap();
         });
         let missing = format!("entry {index} is missing");
-        refused(folder.path(), &[&missing, "entries 3 to 5", "new id"]);
+        refused(dir.path(), &[&missing, "entries 3 to 5", "new id"]);
     }
-    let folder = filled();
-    edit(folder.path(), LOG, |table| {
+    let dir = filled();
+    edit(dir.path(), LOG, |table| {
         table.retain(|_, _| false).unwrap();
     });
-    refused(folder.path(), &["entry 3 is missing"]);
+    refused(dir.path(), &["entry 3 is missing"]);
 }
 
 #[test]
 fn an_unexpected_entry_is_refused_and_not_changed() {
     for index in [0, 2, 6, 1_000] {
-        let folder = filled();
-        edit(folder.path(), LOG, |table| {
+        let dir = filled();
+        edit(dir.path(), LOG, |table| {
             let value = table.remove(4).unwrap().unwrap().value().to_vec();
             table.insert(4, value.as_slice()).unwrap();
             table.insert(index, value.as_slice()).unwrap();
         });
         let entry = format!("has an entry {index}");
-        refused(folder.path(), &[&entry, "entries 3 to 5", "new id"]);
+        refused(dir.path(), &[&entry, "entries 3 to 5", "new id"]);
     }
 }
 
@@ -70,40 +70,40 @@ fn a_malformed_record_is_refused_and_not_changed() {
         (&claims_too_much, "malformed"),
         (&of_the_future, "can't be"),
     ] {
-        let folder = filled();
-        edit(folder.path(), LOG, |table| {
+        let dir = filled();
+        edit(dir.path(), LOG, |table| {
             table.insert(4, value).unwrap();
         });
-        refused(folder.path(), &["entry 4", expected, "new id"]);
+        refused(dir.path(), &["entry 4", expected, "new id"]);
     }
 }
 
 #[test]
 fn an_incomplete_snapshot_is_refused_and_not_changed() {
-    let large = |folder: &Path| {
+    let large = |dir: &Path| {
         let batch = Batch::new(state(2, Some(1)));
         let batch = batch.with_snapshot(snapshot(1, 4, vec![5; 3_000_000]));
-        old(folder, 1).write(&batch).unwrap();
+        old(dir, 1).write(&batch).unwrap();
     };
     for (block, expected) in [(0, "head"), (1, "chunk 1"), (2, "chunk 2"), (3, "3000000")] {
-        let folder = filled();
-        large(folder.path());
-        edit(folder.path(), SNAPSHOT, |table| {
+        let dir = filled();
+        large(dir.path());
+        edit(dir.path(), SNAPSHOT, |table| {
             table.remove(block).unwrap();
         });
-        refused(folder.path(), &["snapshot", expected, "new id"]);
+        refused(dir.path(), &["snapshot", expected, "new id"]);
     }
-    let folder = filled();
-    edit(folder.path(), SNAPSHOT, |table| {
+    let dir = filled();
+    edit(dir.path(), SNAPSHOT, |table| {
         table.retain(|_, _| false).unwrap();
     });
-    refused(folder.path(), &["snapshot", "up to entry 2", "new id"]);
+    refused(dir.path(), &["snapshot", "up to entry 2", "new id"]);
 }
 
 #[test]
 fn a_truncated_file_is_refused_and_not_changed() {
-    let folder = filled();
-    let file = folder.path().join(FILE);
+    let dir = filled();
+    let file = dir.path().join(FILE);
     let whole = fs::read(&file).unwrap();
     for length in [
         whole.len() - 1,
@@ -115,21 +115,21 @@ fn a_truncated_file_is_refused_and_not_changed() {
         1,
     ] {
         fs::write(&file, &whole[..length]).unwrap();
-        refused(folder.path(), &["new id"]);
+        refused(dir.path(), &["new id"]);
         if length < 320 {
-            refused(folder.path(), &[&format!("it has only {length} bytes")]);
+            refused(dir.path(), &[&format!("it has only {length} bytes")]);
         }
     }
     fs::write(&file, &whole).unwrap();
-    open(folder.path(), 1);
+    open(dir.path(), 1);
 }
 
 #[test]
 fn a_missing_database_is_refused() {
-    let folder = filled();
-    let file = folder.path().join(FILE);
+    let dir = filled();
+    let file = dir.path().join(FILE);
     fs::remove_file(&file).unwrap();
-    let error = refusal(folder.path(), 1);
+    let error = refusal(dir.path(), 1);
     assert!(error.contains("is missing"), "{error}");
     assert!(error.contains("new id"), "{error}");
     assert!(!file.exists());
@@ -137,16 +137,13 @@ fn a_missing_database_is_refused() {
 
 #[test]
 fn an_old_copy_is_refused_and_not_changed() {
-    let folder = filled();
-    let file = folder.path().join(FILE);
+    let dir = filled();
+    let file = dir.path().join(FILE);
     let copy = fs::read(&file).unwrap();
     let vote = Batch::new(state(3, Some(2)));
-    old(folder.path(), 1).write(&vote).unwrap();
+    old(dir.path(), 1).write(&vote).unwrap();
     fs::write(&file, copy).unwrap();
-    refused(
-        folder.path(),
-        &["was acknowledged", "an old copy", "new id"],
-    );
+    refused(dir.path(), &["was acknowledged", "an old copy", "new id"]);
 }
 
 /// The file only adds evidence, and a crash of the machine may leave any part of it.
@@ -155,39 +152,39 @@ fn the_record_of_writes_may_be_missing_or_torn() {
     let expected = load(&mut open(filled().path(), 1));
     let whole = fs::read(filled().path().join(WRITES)).unwrap();
     for left in [&b""[..], b"x", &whole[..whole.len() - 1], &[0; 130]] {
-        let folder = filled();
-        fs::write(folder.path().join(WRITES), left).unwrap();
-        assert_eq!(load(&mut open(folder.path(), 1)), expected);
+        let dir = filled();
+        fs::write(dir.path().join(WRITES), left).unwrap();
+        assert_eq!(load(&mut open(dir.path(), 1)), expected);
     }
-    let folder = filled();
-    fs::remove_file(folder.path().join(WRITES)).unwrap();
-    assert_eq!(load(&mut open(folder.path(), 1)), expected);
+    let dir = filled();
+    fs::remove_file(dir.path().join(WRITES)).unwrap();
+    assert_eq!(load(&mut open(dir.path(), 1)), expected);
 }
 
 #[test]
 fn an_interrupted_write_is_reported() {
     let before = load(&mut open(filled().path(), 1));
-    let folder = filled();
-    let database = fs::read(folder.path().join(FILE)).unwrap();
-    let acknowledged = fs::read(folder.path().join(WRITES)).unwrap();
+    let dir = filled();
+    let database = fs::read(dir.path().join(FILE)).unwrap();
+    let acknowledged = fs::read(dir.path().join(WRITES)).unwrap();
     let batch = Batch::new(state(7, None)).with_log(5, vec![entry(7, "5"), entry(7, "6")]);
-    old(folder.path(), 1).write(&batch).unwrap();
+    old(dir.path(), 1).write(&batch).unwrap();
     // The file during that write: begun, and not acknowledged yet.
-    let mut begun = fs::read(folder.path().join(WRITES)).unwrap();
+    let mut begun = fs::read(dir.path().join(WRITES)).unwrap();
     let half = begun.len() / 2;
     begun[1..9].copy_from_slice(&acknowledged[1..9]);
     begun.copy_within(..half, half);
-    fs::write(folder.path().join(WRITES), &begun).unwrap();
+    fs::write(dir.path().join(WRITES), &begun).unwrap();
 
     // If the write was completed after all, it is kept.
-    let mut storage = open(folder.path(), 1);
+    let mut storage = open(dir.path(), 1);
     assert_eq!(storage.dropped(), None);
     assert_eq!(load(&mut storage).log.last().index, 6);
 
-    let folder = filled();
-    fs::write(folder.path().join(WRITES), &begun).unwrap();
-    fs::write(folder.path().join(FILE), &database).unwrap();
-    let mut storage = open(folder.path(), 1);
+    let dir = filled();
+    fs::write(dir.path().join(WRITES), &begun).unwrap();
+    fs::write(dir.path().join(FILE), &database).unwrap();
+    let mut storage = open(dir.path(), 1);
     let dropped = storage.dropped().unwrap().to_owned();
     for part in [
         FILE,
@@ -199,29 +196,29 @@ fn an_interrupted_write_is_reported() {
     assert_eq!(load(&mut storage), before);
     // Reported only once.
     drop(storage);
-    assert_eq!(open(folder.path(), 1).dropped(), None);
+    assert_eq!(open(dir.path(), 1).dropped(), None);
 }
 
 #[test]
 fn garbage_is_refused_and_not_changed() {
-    let folder = folder();
+    let dir = dir();
     for garbage in [&b""[..], b"x", &[0; 4096], &[0x5a; 100_000]] {
-        fs::write(folder.path().join(FILE), garbage).unwrap();
-        refused(folder.path(), &["new id"]);
+        fs::write(dir.path().join(FILE), garbage).unwrap();
+        refused(dir.path(), &["new id"]);
     }
 }
 
 #[test]
 fn another_database_is_refused() {
-    let folder = folder();
-    drop(Database::create(folder.path().join(FILE)).unwrap());
-    refused(folder.path(), &["not a Biglock database"]);
+    let dir = dir();
+    drop(Database::create(dir.path().join(FILE)).unwrap());
+    refused(dir.path(), &["not a Biglock database"]);
 }
 
 #[test]
 fn an_unfinished_database_is_created_again() {
-    let folder = folder();
-    fs::write(folder.path().join("biglock.redb.new"), [0; 5000]).unwrap();
-    let mut storage = open(folder.path(), 1);
+    let dir = dir();
+    fs::write(dir.path().join("biglock.redb.new"), [0; 5000]).unwrap();
+    let mut storage = open(dir.path(), 1);
     assert_eq!(load(&mut storage), Stored::default());
 }

@@ -17,12 +17,12 @@ fn overlay(path: &Path) -> Overlay {
 
 #[test]
 fn the_overlay_behaves_like_a_file() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("file");
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("file");
     let mut random = fastrand::Rng::with_seed(7);
     for _ in 0..50 {
         let file: Vec<u8> = (0..100).map(|_| random.u8(..)).collect();
-        fs::write(&path, &file).expect("there is room");
+        fs::write(&path, &file).expect("there is space");
         let overlay = overlay(&path);
         let mut visible = file.clone();
         for _ in 0..30 {

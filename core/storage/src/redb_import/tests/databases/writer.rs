@@ -7,7 +7,7 @@ use biglock_base::codec;
 use biglock_raft::{Batch, HardState, NodeId, Snapshot, SnapshotHead};
 use redb::{Builder, Database, Durability, Table, WriteTransaction};
 
-use crate::disk::files::RealFolder;
+use crate::disk::files::RealDirectory;
 use crate::disk::log::state::{Change, Progress, State};
 use crate::disk::log::write_numbers::WriteNumbers;
 use crate::redb_import::database::CACHE;
@@ -18,7 +18,7 @@ use crate::redb_import::tables::{HEAD, LOG, SNAPSHOT, STATE, read_state};
 /// needs a few bytes of them itself.
 pub const BLOCK: usize = (1 << 20) - 512;
 
-/// The storage of an earlier version, in a folder.
+/// The storage of an earlier version, in a directory.
 pub struct OldStorage {
     pub database: Database,
     pub state: State,
@@ -27,8 +27,8 @@ pub struct OldStorage {
 
 impl OldStorage {
     /// Creates the storage of a new node, or opens an existing one.
-    pub fn open(folder: &Path, id: NodeId) -> OldStorage {
-        let file = folder.join(DATABASE);
+    pub fn open(dir: &Path, id: NodeId) -> OldStorage {
+        let file = dir.join(DATABASE);
         let new = !file.exists();
         let database = Builder::new().set_cache_size(CACHE).create(file).unwrap();
         let mut state = State::new(id);
@@ -38,13 +38,13 @@ impl OldStorage {
         } else {
             state = read_state(&database, id).unwrap();
         }
-        OldStorage::over(database, state, folder)
+        OldStorage::over(database, state, dir)
     }
 
-    /// Uses this database, and the folder for the file with the numbers of the writes.
-    pub fn over(database: Database, state: State, folder: &Path) -> OldStorage {
-        let folder = RealFolder::make(folder).unwrap();
-        let (writes, _) = WriteNumbers::open(Arc::new(folder)).unwrap();
+    /// Uses this database, and the directory for the file with the numbers of the writes.
+    pub fn over(database: Database, state: State, dir: &Path) -> OldStorage {
+        let dir = RealDirectory::make(dir).unwrap();
+        let (writes, _) = WriteNumbers::open(Arc::new(dir)).unwrap();
         OldStorage {
             database,
             state,

@@ -31,14 +31,14 @@ pub(super) const REPAIRED: &str = "a later snapshot repairs the directory";
 
 /// Fails unless the operation at `side` may return `error`.
 pub(super) fn check_failure(case: &Case, scene: &Scene, side: usize, error: &StorageError) {
-    let (operation, folder) = (case.operations[side], &scene.folder);
+    let (operation, dir) = (case.operations[side], &scene.dir);
     let is_log = operation.thread() == Thread::Disk;
     let renames = is_log || matches!(operation, Operation::Save | Operation::CompleteTransfer);
-    folder.world.reached(if case.serial.fails(side) {
+    dir.world.reached(if case.serial.fails(side) {
         FAILS_SERIALLY
     } else if error.is_refusal() && scene.is_limited && !is_log {
         GIVES_WAY
-    } else if folder.controls().has_failed && renames {
+    } else if dir.controls().has_failed && renames {
         FSYNC_FAILS
     } else {
         panic!("{operation:?} fails, although it succeeds in both serial orders: {error}")
@@ -49,8 +49,8 @@ pub(super) fn check_failure(case: &Case, scene: &Scene, side: usize, error: &Sto
 /// is checked only in the first execution that reaches it.
 pub(super) fn check(case: &Case, scene: &Scene) {
     let driver = &mut *locked(&scene.driver);
-    scene.folder.controls().conflicts = None;
-    scene.folder.controls().during_sync = None;
+    scene.dir.controls().conflicts = None;
+    scene.dir.controls().during_sync = None;
     if driver.open.is_some() && driver.has_thread {
         // The storage's own thread may be pausing.
         driver.run(&[Idle, Jobs]);
@@ -65,12 +65,12 @@ pub(super) fn check(case: &Case, scene: &Scene) {
     // A check that finds the storage closed reports nothing.
     let has_checked = case.has(Operation::CheckFiles) && driver.open.is_some();
     check_warning(scene, driver, has_checked || scene.state.has_warned());
-    scene.folder.controls().tape = None;
-    scene.folder.controls().fails_directory_syncs = false;
-    scene.folder.disk.limit(None);
+    scene.dir.controls().tape = None;
+    scene.dir.controls().fails_directory_syncs = false;
+    scene.dir.disk.limit(None);
     let is_intact = scene.state.fault == Fault::None;
     if is_intact {
-        restart(driver, scene.folder.disk.state(), &driver.expected);
+        restart(driver, scene.dir.disk.state(), &driver.expected);
     }
     let has_failed = driver.expected.attempted.is_some();
     if driver.open.is_some() && !has_failed {
@@ -93,7 +93,7 @@ pub(super) fn check(case: &Case, scene: &Scene) {
 /// Judges whether the storage rightly warns, or rightly does not. `knows` is false if it has not
 /// looked at its files since the fault.
 fn check_warning(scene: &Scene, driver: &Driver, knows: bool) {
-    let (warns, world) = (scene.warns(), &scene.folder.world);
+    let (warns, world) = (scene.warns(), &scene.dir.world);
     if warns {
         assert!(
             scene.state.has_lost_file(),
@@ -107,7 +107,7 @@ fn check_warning(scene: &Scene, driver: &Driver, knows: bool) {
             "a file was lost, and the check has ended without a warning",
         );
         let marked = scene.effects().disk_after_check.take();
-        let disk = marked.unwrap_or_else(|| scene.folder.disk.state());
+        let disk = marked.unwrap_or_else(|| scene.dir.disk.state());
         let moment = driver.moments.iter().find(|(state, _)| *state == disk);
         restart(
             driver,
@@ -119,7 +119,7 @@ fn check_warning(scene: &Scene, driver: &Driver, knows: bool) {
 
 /// Checks that a power failure in the state `disk` would keep `expected`.
 fn restart(driver: &Driver, disk: disk::State, expected: &Reference) {
-    let (world, disk) = (&driver.folder.world, disk.crashed(|_, _| false));
+    let (world, disk) = (&driver.dir.world, disk.crashed(|_, _| false));
     world.note("disk", "the power fails");
     // Loom has too few threads to give each restarted `WithSnapshotFiles` its own.
     set_spawn_filter(Some("no thread"));
@@ -173,11 +173,11 @@ fn check_snapshots(case: &Case, scene: &Scene, driver: &mut Driver) {
     if transfer.take_if(is_covered).is_some() && !case.has(Operation::DiscardPartial) {
         scene.store.discard_partial(current);
     }
-    let mut unfinished = scene.folder.list("", ".new");
+    let mut unfinished = scene.dir.list("", ".new");
     unfinished.retain(|name| transfer.is_none() || !name.starts_with("received-"));
     assert!(
-        unfinished.is_empty() || scene.folder.controls().has_failed,
-        "an unfinished file keeps its room: {unfinished:?}"
+        unfinished.is_empty() || scene.dir.controls().has_failed,
+        "an unfinished file keeps its space: {unfinished:?}"
     );
 
     stored.extend(driver.saved.take());
@@ -192,7 +192,7 @@ fn check_snapshots(case: &Case, scene: &Scene, driver: &mut Driver) {
     if let Some(newest) = stored.pop().filter(|_| scene.state.fault == Fault::None) {
         driver.saved = Some(newest);
         driver.run(&[Compact(0)]);
-        restart(driver, scene.folder.disk.state(), &driver.expected);
+        restart(driver, scene.dir.disk.state(), &driver.expected);
     }
     driver.transfer = transfer;
 }
@@ -218,8 +218,8 @@ fn carry_on(scene: &Scene, driver: &mut Driver) {
             !scene.warns(),
             "the warning stays after a snapshot has repaired the loss"
         );
-        restart(driver, driver.folder.disk.state(), &driver.expected);
-        driver.folder.world.reached(REPAIRED);
+        restart(driver, driver.dir.disk.state(), &driver.expected);
+        driver.dir.world.reached(REPAIRED);
     }
     if matches!(driver.layout, Layout::Raced { spare: true, .. }) {
         // If the race has corrupted a preallocated file, that shows only once a segment uses it.
@@ -227,5 +227,5 @@ fn carry_on(scene: &Scene, driver: &mut Driver) {
         driver.run(SNAPSHOT);
     }
     driver.run(&[Append(1, 20), Jobs]);
-    restart(driver, driver.folder.disk.state(), &driver.expected);
+    restart(driver, driver.dir.disk.state(), &driver.expected);
 }

@@ -140,7 +140,7 @@ impl Operation {
     /// If the storage returns wrong data.
     pub(super) fn run(self, scene: &Scene) -> Result<(), StorageError> {
         if scene.state.spared == Some(self.thread()) {
-            scene.folder.controls().spared_thread = Some(thread::current().id());
+            scene.dir.controls().spared_thread = Some(thread::current().id());
         }
         let (store, log) = (&*scene.store, &scene.before.stored.log);
         let committed = log.last().index - 1;
@@ -179,7 +179,7 @@ impl Operation {
             ReadAll => read(scene, log.first(), committed)?,
             CheckFiles => {
                 store.check_files()?;
-                let state = scene.folder.mark_crash_point();
+                let state = scene.dir.mark_crash_point();
                 scene.effects().disk_after_check = state;
             }
             OpenCurrent => open(scene, scene.before.stored.snapshot.as_ref())?,
@@ -255,7 +255,7 @@ fn read_snapshot(
 ) -> Result<(), StorageError> {
     compare_data(data, expected).map_err(|error| {
         let error = error.to_string();
-        let is_reclaimed = scene.is_limited && error.contains("the log needs the room");
+        let is_reclaimed = scene.is_limited && error.contains("the log needs the space");
         assert!(is_reclaimed, "{WRONG_DATA}: {error}");
         StorageError::no_room(error)
     })

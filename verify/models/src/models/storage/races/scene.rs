@@ -2,13 +2,13 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use biglock::disk_parts::{DiskState, Folder};
+use biglock::disk_parts::{Directory, DiskState};
 use biglock::lock::Monitor;
 use biglock::{LogReader, Outside, Snapshot, SnapshotStore};
 use biglock_doubles::disk;
 
 use super::super::conflicts::Conflicts;
-use super::super::folder::{IDENTITY, ModelFolder};
+use super::super::dir::{IDENTITY, ModelDirectory};
 use super::super::reference::Reference;
 use super::super::workload::Step::{Jobs, Reopen};
 use super::super::workload::{Driver, Held};
@@ -21,7 +21,7 @@ pub(super) struct Scene {
     pub(super) state: &'static State,
     /// The disk thread holds this for its whole operation, so no other racing thread may use it.
     pub(super) driver: Mutex<Driver>,
-    pub(super) folder: ModelFolder,
+    pub(super) dir: ModelDirectory,
     pub(super) monitor: Arc<Monitor<DiskState>>,
     pub(super) store: Arc<dyn SnapshotStore>,
     pub(super) reader: Option<Arc<dyn LogReader>>,
@@ -66,7 +66,7 @@ impl Scene {
         let mut driver = Driver::empty(world, state.layout);
         driver.has_thread = has_thread;
         driver.run(&[Reopen, Jobs]);
-        let disk = driver.folder.disk.clone();
+        let disk = driver.dir.disk.clone();
         let outdated = matches!(state.fault, Fault::Outdated).then(|| disk.content(IDENTITY));
         state.steps.iter().for_each(|steps| driver.run(steps));
         inject(&driver, state.fault);
@@ -77,11 +77,11 @@ impl Scene {
         };
         let scene = Scene {
             state,
-            folder: driver.folder.clone(),
+            dir: driver.dir.clone(),
             monitor: driver.opened().storage.monitor(),
             store: driver.opened().store.clone(),
             reader: driver.opened().reader.clone(),
-            is_limited: disk.room().is_some(),
+            is_limited: disk.space().is_some(),
             before: driver.expected.clone(),
             replaced: driver.replaced.clone(),
             transfer: driver.transfer.take(),
@@ -93,7 +93,7 @@ impl Scene {
             let _ = operation.run(&scene);
         }
         outdated.inspect(|content| disk.put(IDENTITY, content));
-        scene.folder.controls().fails_directory_syncs = state.spared.is_some();
+        scene.dir.controls().fails_directory_syncs = state.spared.is_some();
         scene
     }
 
@@ -105,7 +105,7 @@ impl Scene {
         conflicts.fails_directory_syncs = self.state.spared.is_some();
         conflicts.has_crash_points =
             self.state.has_warned() && operations.contains(&Operation::CheckFiles);
-        let mut controls = self.folder.controls();
+        let mut controls = self.dir.controls();
         controls.tape = conflicts.has_crash_points.then(Vec::new);
         controls.conflicts = Some(conflicts);
     }
@@ -122,11 +122,11 @@ impl Scene {
                 .as_ref()
                 .map(|(it, bytes)| (it.last, bytes)),
             (effects.next_read, effects.has_failed_read),
-            self.folder.controls().has_failed,
+            self.dir.controls().has_failed,
         );
         Outcome {
             memory: format!("{state} {results:?}"),
-            disk: self.folder.disk.state(),
+            disk: self.dir.disk.state(),
             disk_after_check: effects.disk_after_check.clone(),
         }
     }
@@ -143,12 +143,12 @@ impl Scene {
 }
 
 fn inject(driver: &Driver, fault: Fault) {
-    let (folder, disk) = (&driver.folder, &driver.folder.disk);
+    let (dir, disk) = (&driver.dir, &driver.dir.disk);
     let lost = match fault {
         Fault::None => return,
-        Fault::Corrupt(nth) => return folder.flip_bit(nth, -100),
+        Fault::Corrupt(nth) => return dir.flip_bit(nth, -100),
         Fault::Lost(prefix, nth) => {
-            let name = folder.list(prefix, ".biglock").into_iter().nth_back(nth);
+            let name = dir.list(prefix, ".biglock").into_iter().nth_back(nth);
             name.expect("the state has such a file")
         }
         Fault::Outdated => IDENTITY.into(),

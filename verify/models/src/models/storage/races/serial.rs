@@ -98,22 +98,22 @@ fn run(scene: &Scene, operations: [Operation; 2], order: [usize; 2]) -> [Path; 2
     }));
     scene.share(operations);
     let take_footprints = || {
-        let conflicts = &mut scene.folder.controls().conflicts;
+        let conflicts = &mut scene.dir.controls().conflicts;
         conflicts.as_mut()?.footprints.replace(Vec::new())
     };
     take_footprints();
     let (mut paths, mut footprints) = <([Path; 2], [Vec<Footprint>; 2])>::default();
     for side in order {
         SECTIONS.take();
-        scene.folder.controls().spared_thread = None;
-        scene.folder.controls().trace = Some(String::new());
+        scene.dir.controls().spared_thread = None;
+        scene.dir.controls().trace = Some(String::new());
         paths[side].fails = operations[side].run(scene).is_err();
         if scene.state.layout.has_other_log() {
             // This storage always has its own thread. Its jobs count towards the operation.
             checker::yield_now();
         }
         paths[side].sections = SECTIONS.take();
-        paths[side].file_operations = scene.folder.controls().trace.take();
+        paths[side].file_operations = scene.dir.controls().trace.take();
         footprints[side] = take_footprints().unwrap_or_default();
     }
     for side in order {

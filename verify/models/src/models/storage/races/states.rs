@@ -1,6 +1,6 @@
 //! The states from which the races start, in groups that each become a model.
 
-use super::super::folder::IDENTITY;
+use super::super::dir::IDENTITY;
 use super::super::workload::Step::{self, *};
 use super::super::workload::{CHUNK, Layout, RECEIVED};
 use super::operations::Operation::{self, CheckFiles, ReadOne};
@@ -55,9 +55,9 @@ const WAITING: &[Step] = &[Save(2, 20)];
 /// Makes the first segment and the first snapshot obsolete. The next write starts a segment.
 const COMPACTED: &[Step] = &[Save(2, 20), Compact(0)];
 /// Leaves the active segment without space for another record, if the next write starts it.
-const FILLED: &[Step] = &[Room(1100), LONG];
+const FILLED: &[Step] = &[Space(1100), LONG];
 /// Leaves space for the snapshot of `Save` and its headroom, but not for a long record.
-const NEARLY_FULL: &[Step] = &[Room(700)];
+const NEARLY_FULL: &[Step] = &[Space(700)];
 
 /// The plainest state. The others repeat a race only if its operations behave differently there.
 pub(super) const PLAIN: State = State {
@@ -128,22 +128,22 @@ pub(super) const SNAPSHOTS: &[State] = &[
 
 #[rustfmt::skip]
 pub(super) const FULL_DISK: &[State] = &[
-    state("a nearly full disk", &[&[Put(20)], FILLED, &[Room(2000)], WAITING, NEARLY_FULL])
+    state("a nearly full disk", &[&[Put(20)], FILLED, &[Space(2000)], WAITING, NEARLY_FULL])
         .with(HEADROOM),
     state("a disk on which only an obsolete segment can free space",
-        &[START, COMPACTED, FILLED, &[Room(2000)], WAITING, NEARLY_FULL]).with(HEADROOM),
+        &[START, COMPACTED, FILLED, &[Space(2000)], WAITING, NEARLY_FULL]).with(HEADROOM),
     state("a disk on which only an obsolete snapshot of many blocks can free space",
         &[START_LARGE, &[Save(4, 20), Compact(0)], FILLED, NEARLY_FULL]),
     state("a full segment, and no space for another without the obsolete files",
-        &[START, COMPACTED, &[Room(100)]]),
+        &[START, COMPACTED, &[Space(100)]]),
     state("a partial snapshot on a nearly full disk",
-        &[&[Put(20), Receive(3 * CHUNK)], FILLED, &[Room(200)]]).with(HEADROOM),
+        &[&[Put(20), Receive(3 * CHUNK)], FILLED, &[Space(200)]]).with(HEADROOM),
     state("a whole received snapshot on a nearly full disk",
-        &[&[Put(20), Receive(RECEIVED)], FILLED, &[Room(1700)]]).with(HEADROOM),
+        &[&[Put(20), Receive(RECEIVED)], FILLED, &[Space(1700)]]).with(HEADROOM),
     state("a disk on which only a snapshot that is being read can free space",
         &[START_LARGE, &[Hold, Save(0, 20), Compact(0)], FILLED, &[Jobs], NEARLY_FULL]),
     state("space for a preallocated segment or for a record",
-        &[&[Put(20), Jobs, Append(3, 1200), Room(4200)]]).with(SPARE),
+        &[&[Put(20), Jobs, Append(3, 1200), Space(4200)]]).with(SPARE),
 ];
 
 #[rustfmt::skip]
@@ -196,7 +196,7 @@ pub(super) const BESIDE: &[State] = &[
     state("another log, and a snapshot that is being read", &[START, WAITING, &[Hold]])
         .with(OTHER_LOG),
     state("another log, and a partial snapshot on a nearly full disk",
-        &[START, WAITING, &[Receive(3 * CHUNK), Room(200)]]).with(OTHER_LOG),
+        &[START, WAITING, &[Receive(3 * CHUNK), Space(200)]]).with(OTHER_LOG),
     state("another log, and has warned of its snapshot", &[START, WAITING])
         .with(OTHER_LOG).after(Fault::Lost("snapshot-", 1), &[CheckFiles]),
 ];

@@ -152,7 +152,7 @@ impl Cluster {
         let begin = || {
             let (sender, mut begun) = (client.net.peers[0].sender.as_ref(), None);
             let hold = |lookup, _: &mut Outside| begun = Some(lookup);
-            (sender.expect("no thread has it")).turn(&mut Outside::claim("sender"), hold);
+            (sender.expect("no thread has it")).run_once(&mut Outside::claim("sender"), hold);
             begun.expect("a lookup is due")
         };
         let reload = (has_keys && !age.is_zero()).then(begin);
@@ -182,7 +182,7 @@ impl Cluster {
             lookup.run(outside);
         }
         if let Some(sender) = &self.client.net.peers[0].sender {
-            sender.turn(outside, Lookup::run);
+            sender.run_once(outside, Lookup::run);
         }
     }
 

@@ -9,7 +9,7 @@
 //! - It answers retried requests, and sends a new backup.
 //! - It notices the next change of the DNS records and of the key file.
 //!
-//! A lookup is due in every turn of the sender, in some events together with a long message or
+//! A lookup is due in every iteration of the sender, in some events together with a long message or
 //! reply. If the sender loses any of that work, one of these properties fails.
 
 use std::time::Duration;
@@ -65,7 +65,7 @@ const EVENTS: &[Event] = &[
     ("other lookup", "a lookup finds node 2", Run(|scene| scene.look_up_peer(true))),
     ("other lookup", "a lookup fails", Run(|scene| scene.look_up_peer(false))),
     ("reload", RELOAD, Run(Scene::reload)),
-    ("sender", "a lookup begins and ends", Run(Scene::sender_turn)),
+    ("sender", "a lookup begins and ends", Run(Scene::sender_iteration)),
     ("sender", MESSAGE_IS_DUE, Run(|scene| scene.message_is_due(2))),
     ("sender", SILENT_PEER, Run(|scene| scene.message_is_due(3))),
     ("sender", REPLY_IS_DUE, Run(Scene::reply_is_due)),
@@ -80,7 +80,7 @@ const EVENTS: &[Event] = &[
     ("election", SEND, Run(|scene| scene.send(probe(1, 2, 1)))),
     ("leader", "a long message is sent", Run(|scene| scene.send(entry(1, 2, LONG)))),
     ("leader", "a long message of a new term is sent", Run(|scene| scene.send(entry(2, 2, LONG)))),
-    ("apply", ANSWER, Run(Scene::apply_turn)),
+    ("apply", ANSWER, Run(Scene::apply_iteration)),
     ("backup", BACKUP_STARTS, Run(Scene::start_backup)),
     ("operator", STOP_OF_TRANSPORT, Run(|_| body(|process, outside| process.udp.stop(outside)))),
     ("receiver", MESSAGE, Run(Scene::message_arrives)),
@@ -138,13 +138,13 @@ impl Scene {
         })
     }
 
-    fn sender_turn(&mut self) -> Option<Body> {
+    fn sender_iteration(&mut self) -> Option<Body> {
         let sender = Shared::new(self.cluster.client.net.peers[0].sender.take());
         self.sender = Some(sender.clone());
-        body(move |_, outside| sender.with(|sender| _ = sender.turn(outside, Lookup::run)))
+        body(move |_, outside| sender.with(|sender| _ = sender.run_once(outside, Lookup::run)))
     }
 
-    /// A turn of the sender that begins a long message to node `to`. Only node 2 answers.
+    /// An iteration of the sender that begins a long message to node `to`. Only node 2 answers.
     fn message_is_due(&mut self, to: u64) -> Option<Body> {
         // A transport that has just started knows no address to send to.
         (!self.cluster.setting.age.is_zero()).then_some(())?;
@@ -155,15 +155,15 @@ impl Scene {
             self.cluster.client.net.expect(&messages);
         }
         (self.cluster.process().udp).send(&Outside::claim("leader"), &messages);
-        self.sender_turn()
+        self.sender_iteration()
     }
 
-    /// A turn of the sender that begins a fragmented reply to a client.
+    /// An iteration of the sender that begins a fragmented reply to a client.
     fn reply_is_due(&mut self) -> Option<Body> {
         self.cluster.setting.leads.then_some(())?;
         self.ask_earlier("long reply")?;
         work(&self.cluster.process());
-        self.sender_turn()
+        self.sender_iteration()
     }
 
     fn report(&mut self, changes: &[fn(&mut Addresses)]) -> Option<Body> {
@@ -198,7 +198,7 @@ impl Scene {
         Some(())
     }
 
-    fn apply_turn(&mut self) -> Option<Body> {
+    fn apply_iteration(&mut self) -> Option<Body> {
         self.cluster.setting.leads.then_some(())?;
         self.ask_earlier("command")?;
         body(|process, _| _ = process.apply())
@@ -211,17 +211,17 @@ impl Scene {
         body(|_, _| ())
     }
 
-    fn receiver_turn(&mut self) -> Option<Body> {
+    fn receiver_iteration(&mut self) -> Option<Body> {
         let receiver = Shared::new(self.cluster.client.net.peers[0].receiver.take());
         self.receiver = Some(receiver.clone());
-        body(move |_, outside| receiver.with(|receiver| _ = receiver.turn(outside)))
+        body(move |_, outside| receiver.with(|receiver| _ = receiver.run_once(outside)))
     }
 
     fn request_arrives(&mut self, request: &'static Request) -> Option<Body> {
         // A follower's read would stay pending, so the network would never become idle.
         (self.cluster.setting.leads || !request.is_read()).then_some(())?;
         self.ask(request);
-        self.receiver_turn()
+        self.receiver_iteration()
     }
 
     /// Puts the first datagram in flight from node 2 into the socket of node 1.
@@ -229,7 +229,7 @@ impl Scene {
         let net = &mut self.cluster.client.net;
         let datagram = net.in_flight.pop_front()?;
         net.deliver(datagram, false);
-        self.receiver_turn()
+        self.receiver_iteration()
     }
 
     fn message_arrives(&mut self) -> Option<Body> {
@@ -256,7 +256,7 @@ impl Scene {
         let history = &self.cluster.client.net.history;
         let copy = history.iter().rfind(|it| it.from == address(2))?.clone();
         self.cluster.process().record().arrived.push_back(copy);
-        self.receiver_turn()
+        self.receiver_iteration()
     }
 }
 

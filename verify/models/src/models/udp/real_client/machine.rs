@@ -78,7 +78,7 @@ pub(super) fn start(site: &mut Site, owner: Owner, mut udp: UdpConfig) -> Log {
     let setup = Setup {
         node,
         udp,
-        storage: Box::new(Folder(folder, MemoryStorage::new())),
+        storage: Box::new(Directory(folder, MemoryStorage::new())),
         machine: Box::new(log.clone()),
         reader: Box::new(move |question| {
             let padding = vec![0; padding(question.len())];
@@ -98,9 +98,9 @@ pub(super) fn start(site: &mut Site, owner: Owner, mut udp: UdpConfig) -> Log {
 }
 
 /// An in-memory storage that can report a data directory ID, as `DiskStorage` does.
-struct Folder(Option<StorageId>, MemoryStorage);
+struct Directory(Option<StorageId>, MemoryStorage);
 
-impl Storage for Folder {
+impl Storage for Directory {
     fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
         self.1.load(outside)
     }

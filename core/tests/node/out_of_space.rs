@@ -1,4 +1,4 @@
-//! A snapshot that finds no room: the node reports it, and serves on.
+//! A snapshot that finds no space: the node reports it, and serves on.
 
 use std::io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
 use std::sync::Arc;
@@ -26,17 +26,17 @@ fn abandoned(node: &Arc<Node>) -> String {
 }
 
 #[test]
-fn a_state_machine_without_room_for_a_snapshot_continues() {
+fn a_state_machine_without_space_for_a_snapshot_continues() {
     for (step, has_files, kind) in [
         (Step::Snapshot, false, StorageFull),
         (Step::Snapshot, true, QuotaExceeded),
         (Step::Freeze, true, StorageFull),
         (Step::WriteFrozen, true, FileTooLarge),
     ] {
-        let (folder, database) = (tempfile::tempdir().unwrap(), Database::default());
+        let (dir, database) = (tempfile::tempdir().unwrap(), Database::default());
         let node = if has_files {
             only_node(
-                biglock_doubles::open_or_create(folder.path(), 1).unwrap(),
+                biglock_doubles::open_or_create(dir.path(), 1).unwrap(),
                 &database,
             )
         } else {
@@ -59,7 +59,7 @@ fn a_state_machine_without_room_for_a_snapshot_continues() {
 }
 
 #[test]
-fn a_command_without_room_still_stops_the_node() {
+fn a_command_without_space_still_stops_the_node() {
     let database = Database::default();
     let node = only_node(MemoryStorage::new(), &database);
     database.file().failing = Some(Step::EndBatch);
@@ -72,19 +72,19 @@ fn a_command_without_room_still_stops_the_node() {
 #[derive(Default)]
 struct SmallDisk {
     contents: SharedStorage,
-    has_room: Arc<AtomicBool>,
+    has_space: Arc<AtomicBool>,
 }
 
 impl SmallDisk {
-    /// Its storage, which refuses each write with a snapshot until there is room.
+    /// Its storage, which refuses each write with a snapshot until there is space.
     fn storage(&self) -> HookedStorage {
         self.failing_with(StorageError::no_room("/data is full"))
     }
 
     fn failing_with(&self, error: StorageError) -> HookedStorage {
-        let has_room = self.has_room.clone();
+        let has_space = self.has_space.clone();
         HookedStorage::new(self.contents.clone()).on_write(move |inner, outside, batch| {
-            if batch.snapshot.is_some() && !has_room.load(Ordering::SeqCst) {
+            if batch.snapshot.is_some() && !has_space.load(Ordering::SeqCst) {
                 return Err(error.clone());
             }
             inner.write(outside, batch)
@@ -119,7 +119,7 @@ fn a_due_snapshot_inside_a_write_is_tried_again_after_growing_pauses() {
         (None, node.status().last_log)
     );
 
-    disk.has_room.store(true, Ordering::SeqCst);
+    disk.has_space.store(true, Ordering::SeqCst);
     pass_until(&node, 4600, |node| node.metrics().disk_lacks_room == 0);
     assert!(disk.contents.stored().snapshot.is_some());
 }
@@ -127,10 +127,10 @@ fn a_due_snapshot_inside_a_write_is_tried_again_after_growing_pauses() {
 /// Each attempt fills the disk, which other programs may share.
 #[test]
 fn a_failed_request_is_over() {
-    let (disk, folder) = (SmallDisk::default(), tempfile::tempdir().unwrap());
+    let (disk, dir) = (SmallDisk::default(), tempfile::tempdir().unwrap());
     let database = Database::default();
     let with_files = only_node(
-        biglock_doubles::open_or_create(folder.path(), 1).unwrap(),
+        biglock_doubles::open_or_create(dir.path(), 1).unwrap(),
         &database,
     );
     database.file().failing = Some(Step::WriteFrozen);
@@ -139,7 +139,7 @@ fn a_failed_request_is_over() {
         abandoned(&node);
         for minute in 1..5 {
             tick(&node, minute * 60_000);
-            // Each is a turn of the threads that would take or write the snapshot.
+            // Each is an iteration of the threads that would take or write the snapshot.
             ["one", "two"]
                 .into_iter()
                 .for_each(|command| put(&node, command));
@@ -149,21 +149,21 @@ fn a_failed_request_is_over() {
 }
 
 #[test]
-fn a_received_snapshot_inside_a_write_waits_for_room() {
+fn a_received_snapshot_inside_a_write_waits_for_space() {
     let disk = SmallDisk::default();
     let bench = bench_with(3, disk.storage(), |_| {});
     bench.deliver(2, 1, empty_snapshot(5, 1));
     pass_until(&bench.node, 0, |node| node.status().disk.lacks_room);
     assert_eq!(bench.node.status().durable_index, 0);
 
-    disk.has_room.store(true, Ordering::SeqCst);
+    disk.has_space.store(true, Ordering::SeqCst);
     pass_until(&bench.node, 1200, |node| node.status().durable_index == 5);
     assert_eq!(disk.contents.stored().log.before().index, 5);
     bench.shutdown().unwrap();
 }
 
 #[test]
-fn a_backup_without_room_fails_with_the_error_of_the_storage() {
+fn a_backup_without_space_fails_with_the_error_of_the_storage() {
     let node = only_node(SmallDisk::default().storage(), &Database::default());
     let asks = node.clone();
     let error = ends("backup", move || asks.backup().err());

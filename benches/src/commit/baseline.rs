@@ -4,27 +4,27 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::commit::cluster::Kind;
-use crate::election::floor::MessageFloor;
+use crate::election::baseline::MessageBaseline;
 use crate::support::disk::Disk;
 use crate::support::nodes::Store;
 
 /// Measures the minimum work of a commit: one round trip to a majority, plus one write and fsync of
 /// a plain file if the storage is durable. Only one write counts, because the nodes can write in
 /// parallel.
-pub struct CommitFloor {
-    messages: MessageFloor,
+pub struct CommitBaseline {
+    messages: MessageBaseline,
     disk: Option<Disk>,
 }
 
-impl CommitFloor {
+impl CommitBaseline {
     /// Opens the sockets or channels, and for durable storage creates the files under `scratch`.
     ///
     /// # Panics
     /// If the system provides no sockets or files.
-    pub fn start(kind: Kind, scratch: &Path) -> CommitFloor {
-        let disk = || Disk::open(scratch).expect("a folder");
-        CommitFloor {
-            messages: MessageFloor::start(kind.wire, kind.nodes, false),
+    pub fn start(kind: Kind, scratch: &Path) -> CommitBaseline {
+        let disk = || Disk::open(scratch).expect("a directory");
+        CommitBaseline {
+            messages: MessageBaseline::start(kind.wire, kind.nodes, false),
             disk: (kind.store == Store::Durable).then(disk),
         }
     }

@@ -1,4 +1,4 @@
-//! Warns about misconfiguration ("wiring" mistakes), such as a wrong node ID, cluster number or
+//! Warns about misconfiguration, such as a wrong node ID, cluster number or
 //! peer address in a `UdpConfig`.
 //!
 //! Misdirected messages cause a warning only if they keep arriving for three maximum election
@@ -27,7 +27,7 @@ const INSPECTION_INTERVAL: Duration = Duration::from_millis(100);
 impl Link {
     /// Warns about the configuration mistakes that can be detected at startup: a wrong node ID, or
     /// a configured peer address that this socket cannot send to.
-    pub(crate) fn check_wiring(
+    pub(crate) fn check_configuration(
         &self,
         outside: &Outside,
         inbox: &Inbox,

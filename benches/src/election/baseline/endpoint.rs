@@ -4,11 +4,11 @@
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use crate::election::FLOOR_TIMEOUT;
+use crate::election::BASELINE_TIMEOUT;
 use crate::support::nodes::Wire;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct FloorMessage {
+pub(super) struct BaselineMessage {
     pub(super) from: usize,
     /// The request's sequence number, which the reply echoes.
     pub(super) number: u64,
@@ -33,8 +33,8 @@ pub(super) enum Endpoint {
         others: Vec<SocketAddr>,
     },
     Channel {
-        arriving: Receiver<FloorMessage>,
-        others: Vec<Sender<FloorMessage>>,
+        arriving: Receiver<BaselineMessage>,
+        others: Vec<Sender<BaselineMessage>>,
     },
 }
 
@@ -49,7 +49,7 @@ impl Endpoint {
                 // Only the candidate (endpoint 0) needs a read timeout. The voters block until they
                 // receive `Stop`.
                 sockets[0]
-                    .set_read_timeout(Some(FLOOR_TIMEOUT))
+                    .set_read_timeout(Some(BASELINE_TIMEOUT))
                     .expect("a timeout");
                 let end = |socket| Endpoint::Udp {
                     socket,
@@ -76,7 +76,7 @@ impl Endpoint {
         }
     }
 
-    pub(super) fn send(&self, to: usize, message: FloorMessage) {
+    pub(super) fn send(&self, to: usize, message: BaselineMessage) {
         match self {
             Endpoint::Udp { socket, others } => {
                 let mut datagram = [0; DATAGRAM];
@@ -93,7 +93,7 @@ impl Endpoint {
     }
 
     /// The next message. `None` after a timeout.
-    pub(super) fn receive(&self) -> Option<FloorMessage> {
+    pub(super) fn receive(&self) -> Option<BaselineMessage> {
         match self {
             Endpoint::Udp { socket, .. } => {
                 let mut datagram = [0; DATAGRAM];
@@ -101,7 +101,7 @@ impl Endpoint {
                 let [.., number] = datagram[..16].as_chunks::<8>().0 else {
                     return None;
                 };
-                Some(FloorMessage {
+                Some(BaselineMessage {
                     from: usize::from(datagram[1]),
                     number: u64::from_le_bytes(*number),
                     kind: match datagram[0] {
@@ -112,7 +112,7 @@ impl Endpoint {
                     },
                 })
             }
-            Endpoint::Channel { arriving, .. } => arriving.recv_timeout(FLOOR_TIMEOUT).ok(),
+            Endpoint::Channel { arriving, .. } => arriving.recv_timeout(BASELINE_TIMEOUT).ok(),
         }
     }
 }

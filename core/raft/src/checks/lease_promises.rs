@@ -15,19 +15,19 @@ const MAX_PROMISE: Duration = Duration::from_secs(1);
 
 /// The period in which a follower has promised not to vote or campaign, for its leader's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Promised {
+pub(crate) struct LeasePromise {
     since: Time,
     until: Time,
     /// Whether the node's election deadline is at or after the end of the promised period.
     delays_campaign: bool,
 }
 
-impl Promised {
-    pub(crate) fn of(raft: &Raft) -> Option<Promised> {
-        let length = raft.promise();
+impl LeasePromise {
+    pub(crate) fn of(raft: &Raft) -> Option<LeasePromise> {
+        let length = raft.lease_promise();
         let since = raft.last_contact.filter(|_| !length.is_zero())?;
         let until = since + length;
-        Some(Promised {
+        Some(LeasePromise {
             since,
             until,
             delays_campaign: raft.deadline >= until,
@@ -74,7 +74,8 @@ impl Raft {
     pub(crate) fn check_promise_after_restart(&self) -> Result<(), String> {
         let may_have_promised = self.settings.lease.is_some() && self.term() > Term(0);
         require!(
-            !may_have_promised || (Promised::of(self).is_some() && self.promise() >= MAX_PROMISE),
+            !may_have_promised
+                || (LeasePromise::of(self).is_some() && self.lease_promise() >= MAX_PROMISE),
             "a promise survives a restart (dissertation, 6.4.1)"
         );
         self.check_promise(None, false)
@@ -82,7 +83,7 @@ impl Raft {
 
     pub(crate) fn check_promise(
         &self,
-        old: Option<Promised>,
+        old: Option<LeasePromise>,
         new_term: bool,
     ) -> Result<(), String> {
         // Only followers need checking. A candidate cannot have campaigned too early, because its
@@ -90,10 +91,10 @@ impl Raft {
         let Role::Follower(following) = &self.role else {
             return Ok(());
         };
-        let new = Promised::of(self);
+        let new = LeasePromise::of(self);
         let asked = following.round.asked_promise();
         require!(
-            asked.is_zero() || (new.is_some() && self.promise() >= asked),
+            asked.is_zero() || (new.is_some() && self.lease_promise() >= asked),
             "a follower makes the promise that its leader relies on: {asked:?}"
         );
         if let Some(old) = old {

@@ -12,26 +12,26 @@ use biglock::{
 /// The file that holds the sequence numbers of the last started and last acknowledged log writes.
 pub const WRITES: &str = "biglock.writes";
 
-/// Opens `folder` as the data directory of node `id`, and creates it at the first call.
-pub fn open(folder: &Path, id: u64) -> DiskStorage {
-    crate::open_or_create(folder, id).unwrap()
+/// Opens `dir` as the data directory of node `id`, and creates it at the first call.
+pub fn open(dir: &Path, id: u64) -> DiskStorage {
+    crate::open_or_create(dir, id).unwrap()
 }
 
-/// Expects opening `folder` as node `id` to fail, and returns the error message.
-pub fn refusal(folder: &Path, id: u64) -> String {
-    DiskStorage::open(folder, id).unwrap_err().to_string()
+/// Expects opening `dir` as node `id` to fail, and returns the error message.
+pub fn refusal(dir: &Path, id: u64) -> String {
+    DiskStorage::open(dir, id).unwrap_err().to_string()
 }
 
 /// Asserts that opening the directory fails, and leaves the file `log` unchanged. The error message
 /// must contain that file's name and every string in `parts`.
 #[track_caller]
-pub fn assert_refused(folder: &Path, log: &str, parts: &[&str]) {
-    let before = fs::read(folder.join(log)).unwrap();
-    let error = refusal(folder, 1);
+pub fn assert_refused(dir: &Path, log: &str, parts: &[&str]) {
+    let before = fs::read(dir.join(log)).unwrap();
+    let error = refusal(dir, 1);
     for part in parts.iter().chain(&[log]) {
         assert!(error.contains(part), "{part:?} is not in {error:?}");
     }
-    assert!(fs::read(folder.join(log)).unwrap() == before, "{error}");
+    assert!(fs::read(dir.join(log)).unwrap() == before, "{error}");
 }
 
 /// A term and a vote.

@@ -12,16 +12,16 @@ use std::thread::JoinHandle;
 
 use biglock::raft::majority;
 
-use super::endpoint::{Endpoint, FloorMessage, Kind};
+use super::endpoint::{BaselineMessage, Endpoint, Kind};
 use super::threads::{Arrivals, start_voters};
-use crate::election::{Election, FLOOR_TIMEOUT, Rejected};
+use crate::election::{BASELINE_TIMEOUT, Election, Rejected};
 use crate::support::nodes::Wire;
 use crate::support::processes::spawn;
 use crate::support::stopwatch::{Moment, SILENCE, now, pause};
 
 /// A dummy cluster in which each node has a UDP socket and a receiver thread. The candidate also
 /// has an election thread.
-pub struct HandOffFloor {
+pub struct HandOffBaseline {
     candidate: Arc<Candidate>,
     reached: Arrivals,
     threads: Vec<JoinHandle<()>>,
@@ -34,7 +34,8 @@ struct Candidate {
     /// Wakes the election thread when the election timeout fires, when a majority has replied, and
     /// at shutdown.
     decided: Condvar,
-    /// Wakes the caller of `HandOffFloor::elect` when the election is won and all replies are in.
+    /// Wakes the caller of `HandOffBaseline::elect` when the election is won and all replies are
+    /// in.
     finished: Condvar,
 }
 
@@ -52,12 +53,12 @@ struct Votes {
     stopping: bool,
 }
 
-impl HandOffFloor {
+impl HandOffBaseline {
     /// Starts the endpoints of a cluster of this size.
     ///
     /// # Panics
     /// If a socket or a thread is not available.
-    pub fn start(nodes: usize, pre_vote: bool) -> HandOffFloor {
+    pub fn start(nodes: usize, pre_vote: bool) -> HandOffBaseline {
         let mut endpoints = Endpoint::all(Wire::Udp, nodes).into_iter();
         let Some(Endpoint::Udp { socket, others }) = endpoints.next() else {
             unreachable!("each endpoint has a socket");
@@ -79,7 +80,7 @@ impl HandOffFloor {
         let (receiver, election) = (candidate.clone(), candidate.clone());
         threads.push(spawn("floor", move || receiver.receive(&receiving)));
         threads.push(spawn("floor", move || election.elect(&sending)));
-        HandOffFloor {
+        HandOffBaseline {
             candidate,
             reached,
             threads,
@@ -99,7 +100,7 @@ impl HandOffFloor {
         let (votes, late) = self
             .candidate
             .finished
-            .wait_timeout_while(votes, FLOOR_TIMEOUT, |votes| {
+            .wait_timeout_while(votes, BASELINE_TIMEOUT, |votes| {
                 votes.leader.is_none() || votes.unanswered > 0
             })
             .unwrap_or_else(PoisonError::into_inner);
@@ -142,7 +143,7 @@ impl Candidate {
             if votes.stopping {
                 drop(votes);
                 let (from, number, kind) = (0, 0, Kind::Stop);
-                let stop = |to| endpoint.send(to, FloorMessage { from, number, kind });
+                let stop = |to| endpoint.send(to, BaselineMessage { from, number, kind });
                 return (0..=self.others).for_each(stop);
             }
             votes.leader = Some(now());
@@ -159,7 +160,7 @@ impl Candidate {
         drop(votes);
         for to in 1..=self.others {
             let from = 0;
-            endpoint.send(to, FloorMessage { from, number, kind });
+            endpoint.send(to, BaselineMessage { from, number, kind });
         }
     }
 
@@ -189,7 +190,7 @@ impl Candidate {
     }
 }
 
-impl Drop for HandOffFloor {
+impl Drop for HandOffBaseline {
     fn drop(&mut self) {
         self.candidate.votes().stopping = true;
         self.candidate.decided.notify_all();

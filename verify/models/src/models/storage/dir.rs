@@ -12,7 +12,7 @@ use biglock_doubles::disk::{FakeDisk, State};
 use loom::thread::{self, ThreadId};
 
 use super::conflicts::{Access, Conflicts};
-use super::{File, Folder};
+use super::{Directory, File};
 use crate::places;
 use crate::world::World;
 
@@ -51,15 +51,15 @@ pub struct Controls {
 }
 
 #[derive(Clone)]
-pub struct ModelFolder {
+pub struct ModelDirectory {
     pub disk: FakeDisk,
     pub world: World,
     controls: Arc<Mutex<Controls>>,
 }
 
-impl ModelFolder {
-    pub fn new(world: &World, state: State) -> ModelFolder {
-        ModelFolder {
+impl ModelDirectory {
+    pub fn new(world: &World, state: State) -> ModelDirectory {
+        ModelDirectory {
             disk: FakeDisk::new(state),
             world: world.clone(),
             controls: Arc::default(),
@@ -145,7 +145,7 @@ impl ModelFolder {
         let mut controls = self.controls();
         assert!(
             !controls.is_closed,
-            "the folder is changed after the storage was closed"
+            "the directory is changed after the storage was closed"
         );
         if let Some(tape) = &mut controls.tape {
             tape.push(self.disk.state());
@@ -177,20 +177,20 @@ impl ModelFolder {
     fn opened(&self, name: &str, file: Box<dyn File>) -> Box<dyn File> {
         let number = self.disk.file(name).expect("it was just opened");
         Box::new(ModelFile {
-            folder: self.clone(),
+            dir: self.clone(),
             number,
             file,
         })
     }
 }
 
-impl fmt::Debug for ModelFolder {
+impl fmt::Debug for ModelDirectory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.list("", "").fmt(f)
     }
 }
 
-impl Folder for ModelFolder {
+impl Directory for ModelDirectory {
     fn path(&self, name: &str) -> PathBuf {
         self.disk.path(name)
     }
@@ -256,7 +256,7 @@ impl Folder for ModelFolder {
 }
 
 struct ModelFile {
-    folder: ModelFolder,
+    dir: ModelDirectory,
     number: usize,
     file: Box<dyn File>,
 }
@@ -269,10 +269,10 @@ impl fmt::Debug for ModelFile {
 
 impl ModelFile {
     fn has_name(&self, suffix: &str) -> bool {
-        let names = self.folder.list("", suffix);
+        let names = self.dir.list("", suffix);
         names
             .iter()
-            .any(|name| self.folder.disk.file(name) == Some(self.number))
+            .any(|name| self.dir.disk.file(name) == Some(self.number))
     }
 
     /// Restores the seek position, because reading a real file's length does not change it.
@@ -290,7 +290,7 @@ impl ModelFile {
     }
 
     fn is_linked(&self) -> bool {
-        self.folder.controls().linked.contains(&self.number)
+        self.dir.controls().linked.contains(&self.number)
     }
 
     fn change(&self, access: Access<'_>) -> io::Result<()> {
@@ -298,35 +298,35 @@ impl ModelFile {
             !self.is_linked() || self.has_name(".biglock"),
             "an old file is changed although a backup has a hard link to it"
         );
-        self.folder.change(access)
+        self.dir.change(access)
     }
 }
 
 impl File for ModelFile {
     fn sync(&mut self) -> io::Result<()> {
         let during = self
-            .folder
+            .dir
             .controls()
             .during_sync
             .take_if(|(name, _)| self.has_name(name));
         if let Some((_, event)) = during {
             event();
         }
-        self.folder.run_sync(Access::Sync, || self.file.sync())
+        self.dir.run_sync(Access::Sync, || self.file.sync())
     }
 
     fn shorten(&mut self, length: u64) -> io::Result<()> {
         self.change(Access::Shorten(self.number))?;
         if !self.has_name("") {
             let freed = self.peek_length()?.saturating_sub(length);
-            let mut controls = self.folder.controls();
+            let mut controls = self.dir.controls();
             controls.largest_step = controls.largest_step.max(freed);
         }
         self.file.shorten(length)
     }
 
     fn length(&mut self) -> io::Result<u64> {
-        self.folder.access(Access::Length)?;
+        self.dir.access(Access::Length)?;
         self.peek_length()
     }
 
@@ -338,7 +338,7 @@ impl File for ModelFile {
 impl Read for ModelFile {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let range = self.range(out.len())?;
-        self.folder.access(Access::Read(self.number, range))?;
+        self.dir.access(Access::Read(self.number, range))?;
         self.file.read(out)
     }
 }
@@ -371,9 +371,9 @@ impl Drop for ModelFile {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             places::assert_unlocked("closes a file");
-            self.folder.schedule(Access::Close(self.number));
-            if self.folder.disk.room().is_some() && !self.has_name("") {
-                without_switch(|| self.folder.schedule(Access::Free));
+            self.dir.schedule(Access::Close(self.number));
+            if self.dir.disk.space().is_some() && !self.has_name("") {
+                without_switch(|| self.dir.schedule(Access::Free));
             }
         }
     }

@@ -4,12 +4,12 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Lists the subdirectories of `folder` and the files with one of these extensions, sorted by name.
+/// Lists the subdirectories of `dir` and the files with one of these extensions, sorted by name.
 /// Hidden entries are skipped, because they may be unreadable: macOS's `._a.rs` is binary, and
 /// Emacs's `.#a.rs` is a dangling symlink.
-pub(crate) fn list(folder: &Path, extensions: &[&str]) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn list(dir: &Path, extensions: &[&str]) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let path = entry.path();
         let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
@@ -28,8 +28,8 @@ mod tests {
 
     #[test]
     fn stray_files_are_left_out() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name: &str| folder.path().join(name);
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name: &str| dir.path().join(name);
         let stray = [
             ".DS_Store",
             "._a.rs",
@@ -44,9 +44,6 @@ mod tests {
         for name in [".idea", "b"] {
             fs::create_dir(path(name)).unwrap();
         }
-        assert_eq!(
-            list(folder.path(), &["rs"]).unwrap(),
-            ["a.rs", "b"].map(path)
-        );
+        assert_eq!(list(dir.path(), &["rs"]).unwrap(), ["a.rs", "b"].map(path));
     }
 }

@@ -11,38 +11,38 @@ use crate::checker;
 use crate::harness::{Model, Topic};
 use crate::world::{DEADLINE, NodeSpec, Wire, World, at, message, noop};
 
-const FOUNDING: Model = Model::about(Topic::Elections, &["figure-3-election", "section-5-2"]);
+const BOOTSTRAP: Model = Model::about(Topic::Elections, &["figure-3-election", "section-5-2"]);
 
 pub const MODELS: &[Model] = &[
     Model {
-        name: "founding-first-election",
+        name: "bootstrap-first-election",
         property: "the first leader has the votes of all initial members, which have the same list and have heard of no entry before their vote",
         threads: 3,
         goals: &["a leader", "no leader", "a member has lost its data"],
         body: first_election,
-        ..FOUNDING
+        ..BOOTSTRAP
     },
     Model {
-        name: "founding-copy",
+        name: "bootstrap-copy",
         property: "a majority that includes a copied storage elects a leader only if every voter agrees",
         threads: 2,
         goals: &["a leader", "no leader"],
         body: election_with_a_copy,
-        ..FOUNDING
+        ..BOOTSTRAP
     },
     Model {
-        name: "founding-forced-promotion",
+        name: "bootstrap-forced-promotion",
         property: "a forced promotion waits for the learner's first entry, and ends when the node stops",
         topic: Topic::Members,
         rules: &["ends", "section-6"],
         threads: 2,
         goals: &["a caller waits", "promoted", "not promoted"],
         body: forced_promotion,
-        ..FOUNDING
+        ..BOOTSTRAP
     },
 ];
 
-fn founder(world: &World, id: u64, members: u64) -> Arc<NodeThreads> {
+fn initial_member(world: &World, id: u64, members: u64) -> Arc<NodeThreads> {
     world.node(NodeSpec::new(id, members).guarded().wire(Wire::Direct))
 }
 
@@ -50,7 +50,8 @@ fn founder(world: &World, id: u64, members: u64) -> Arc<NodeThreads> {
 /// moment, node 1 or 2 hears from a node that already has an entry.
 fn first_election(world: &World) {
     let (members, is_reachable) = world.choose([(3, true), (4, true), (3, false)]);
-    let nodes = [(1, 3), (2, 3), (3, members)].map(|(id, members)| founder(world, id, members));
+    let nodes =
+        [(1, 3), (2, 3), (3, members)].map(|(id, members)| initial_member(world, id, members));
     if !is_reachable {
         world.cut(1, 3);
     }

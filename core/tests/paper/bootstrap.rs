@@ -49,13 +49,13 @@ fn copy(terms: &[u64]) -> Stored {
 const ALL: &[u64] = &[1, 2, 3];
 
 #[test]
-fn the_first_election_needs_every_founder_and_later_ones_a_majority() {
+fn the_first_election_needs_every_initial_member_and_later_ones_a_majority() {
     for pre_vote in [true, false] {
         let mut cluster = start(pre_vote, Vec::from([1, 2, 3].map(|id| (id, ALL, empty()))));
         assert_eq!(leaders_without(&mut cluster, &[3]), NOBODY);
         assert_eq!((cluster.term(1), cluster.term(2)), (0, 0));
         let [first] = leaders_without(&mut cluster, &[])[..] else {
-            panic!("all founders elect no leader");
+            panic!("all initial members elect no leader");
         };
         let leaders = leaders_without(&mut cluster, &[first]);
         assert!(leaders.iter().any(|&id| id != first));
@@ -63,7 +63,7 @@ fn the_first_election_needs_every_founder_and_later_ones_a_majority() {
 }
 
 #[test]
-fn a_founder_with_another_list_refuses_and_says_why() {
+fn an_initial_member_with_another_list_refuses_and_says_why() {
     let cases: [(&[u64], _); 3] = [
         (&[1, 2, 3, 4], Refusal::OtherMembers),
         (&[2, 3], Refusal::OtherMembers),
@@ -82,7 +82,7 @@ fn a_founder_with_another_list_refuses_and_says_why() {
 }
 
 #[test]
-fn only_a_founder_that_has_voted_reports_its_directory() {
+fn only_an_initial_member_that_has_voted_reports_its_directory() {
     for (disk, answers) in [(empty(), 0), (Stored::new(stored(&[1]).hard_state), 1)] {
         let mut cluster = start(true, vec![(1, ALL, stored(&[1])), (2, ALL, disk)]);
         let query = biglock::raft::Body::ReadIndex { read: u64::MAX - 1 };
@@ -123,7 +123,7 @@ fn a_server_without_its_data_elects_nobody() {
 }
 
 #[test]
-fn a_sole_founder_waits_only_while_it_hears_of_entries() {
+fn a_sole_initial_member_waits_only_while_it_hears_of_entries() {
     let mut cluster = start(true, vec![(1, &[1], empty())]);
     cluster.cut.push(2);
     for _ in 0..10 {
@@ -231,8 +231,8 @@ fn an_id_that_the_registry_may_have_forgotten_is_refused() {
 /// Server 3 fails right after its vote, so the first registry cannot be made while it is a member.
 #[test]
 fn no_member_comes_or_goes_unrecorded_before_the_first_registry() {
-    let founders = [1, 2, 3].map(|id| (id, ALL, folder(10 * id)));
-    let mut cluster = start(true, founders.into());
+    let initial_members = [1, 2, 3].map(|id| (id, ALL, folder(10 * id)));
+    let mut cluster = start(true, initial_members.into());
     while cluster.leaders().is_empty() {
         cluster.run(HEARTBEAT / 20, cluster.now + HEARTBEAT / 20, &[]);
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 
 use crate::errors;
-use crate::new_folder::{self, LOCK, NewFolder};
+use crate::new_dir::{self, LOCK, NewDirectory};
 use crate::output::note;
 
 /// The file with a data directory's random ID. It is not copied, so that the copy gets a new ID.
@@ -20,7 +20,7 @@ const SECTOR: u64 = 4096;
 /// The open files of the data directory to copy. They stay locked, so that no node can start on the
 /// directory during the copy.
 pub struct Source {
-    folder: PathBuf,
+    dir: PathBuf,
     files: Vec<(PathBuf, Locked)>,
     /// See [`Listing::lost_logs`].
     lost_logs: Vec<OsString>,
@@ -39,11 +39,11 @@ struct Listing {
 }
 
 impl Listing {
-    fn of(folder: &Path, mut names: Vec<OsString>) -> Listing {
+    fn of(dir: &Path, mut names: Vec<OsString>) -> Listing {
         let mut listing = Listing::default();
-        names.retain(|name| name != IDENTITY && new_folder::is_data_file(name));
+        names.retain(|name| name != IDENTITY && new_dir::is_data_file(name));
         for name in names {
-            let path = folder.join(&name);
+            let path = dir.join(&name);
             match path.metadata().with_context(|| cannot_read(&path)) {
                 Ok(file) if !file.is_file() => continue,
                 Ok(file) if file.len() > 0 => {
@@ -77,15 +77,15 @@ impl Drop for Locked {
 }
 
 impl Source {
-    /// Opens and locks the data files in `folder`, without modifying anything.
+    /// Opens and locks the data files in `dir`, without modifying anything.
     ///
     /// # Errors
     /// If the directory has no data files that can be examined, or a running node is using it.
-    pub fn open(folder: &Path) -> anyhow::Result<Source> {
-        let names = new_folder::names(folder).with_context(|| cannot_read(folder))?;
-        new_folder::refuse_unfinished(folder)?;
+    pub fn open(dir: &Path) -> anyhow::Result<Source> {
+        let names = new_dir::names(dir).with_context(|| cannot_read(dir))?;
+        new_dir::refuse_unfinished(dir)?;
         let has_lock = names.iter().any(|name| name == LOCK);
-        let listing = Listing::of(folder, names);
+        let listing = Listing::of(dir, names);
         for failure in &listing.failures {
             let why = errors::with_causes(failure);
             ensure!(
@@ -97,15 +97,15 @@ impl Source {
         ensure!(
             !listing.with_data.is_empty() || !listing.lost_logs.is_empty(),
             "{} is empty: specify a node's data directory",
-            folder.display()
+            dir.display()
         );
         let open = |name: &Path| {
-            let path = folder.join(name);
+            let path = dir.join(name);
             let file = File::open(&path).with_context(|| cannot_read(&path))?;
             match file.try_lock_shared() {
                 Ok(()) => Ok(Locked(file)),
                 Err(TryLockError::WouldBlock) => {
-                    bail!("{} is in use: stop its node first", folder.display())
+                    bail!("{} is in use: stop its node first", dir.display())
                 }
                 Err(TryLockError::Error(why)) => {
                     Err(why).with_context(|| format!("cannot lock {}", path.display()))
@@ -115,7 +115,7 @@ impl Source {
         let files = listing.with_data.into_iter().map(PathBuf::from);
         let files = files.map(|name| open(&name).map(|file| (name, file)));
         Ok(Source {
-            folder: folder.into(),
+            dir: dir.into(),
             _lock: has_lock.then(|| open(LOCK.as_ref())).transpose()?,
             files: files.collect::<anyhow::Result<_>>()?,
             lost_logs: listing.lost_logs,
@@ -124,7 +124,7 @@ impl Source {
 
     /// Copies and fsyncs the files. With `salvage`, unreadable sectors are copied as zeros, which
     /// the storage later treats as damaged data. Returns the names of the files with such sectors.
-    pub fn copy(&mut self, to: &NewFolder, salvage: bool) -> anyhow::Result<Vec<PathBuf>> {
+    pub fn copy(&mut self, to: &NewDirectory, salvage: bool) -> anyhow::Result<Vec<PathBuf>> {
         let mut unreadable = Vec::new();
         for (name, Locked(file)) in &mut self.files {
             let copied = to.create(name).and_then(|mut new| {
@@ -135,12 +135,12 @@ impl Source {
                 }
                 new.sync_all()
             });
-            let (from, to) = (self.folder.join(&name), to.path().display());
+            let (from, to) = (self.dir.join(&name), to.path().display());
             copied.with_context(|| format!("cannot copy {} to {to}", from.display()))?;
         }
         for name in &self.lost_logs {
             let created = to.create(name.as_ref());
-            created.map_err(new_folder::cannot_write(to.path()))?;
+            created.map_err(new_dir::cannot_write(to.path()))?;
         }
         Ok(unreadable)
     }

@@ -15,16 +15,16 @@ use std::time::Duration;
 
 use biglock::raft::majority;
 
-use crate::election::{Election, FLOOR_TIMEOUT, Rejected};
+use crate::election::{BASELINE_TIMEOUT, Election, Rejected};
 use crate::support::nodes::Wire;
 use crate::support::stopwatch::{Moment, SILENCE, now, pause};
-use endpoint::{Endpoint, FloorMessage, Kind};
+use endpoint::{BaselineMessage, Endpoint, Kind};
 
 const CANDIDATE: usize = 0;
 
 /// Measures a lower bound for election latency by exchanging dummy messages. Only a majority of the
 /// nodes take part. Each is just a socket or channel, operated by the calling thread.
-pub struct MessageFloor {
+pub struct MessageBaseline {
     endpoints: Vec<Endpoint>,
     rounds: usize,
     /// The number of sends and receives so far.
@@ -34,12 +34,12 @@ pub struct MessageFloor {
     clock: fn(u64) -> Moment,
 }
 
-impl MessageFloor {
+impl MessageBaseline {
     /// Opens the endpoints for a cluster of this size.
-    pub fn start(wire: Wire, nodes: usize, pre_vote: bool) -> MessageFloor {
+    pub fn start(wire: Wire, nodes: usize, pre_vote: bool) -> MessageBaseline {
         let endpoints = Endpoint::all(wire, majority(nodes));
         endpoints.iter().for_each(Endpoint::never_block);
-        MessageFloor {
+        MessageBaseline {
             endpoints,
             rounds: 1 + usize::from(pre_vote),
             calls: 0,
@@ -48,7 +48,7 @@ impl MessageFloor {
     }
 
     /// For tests: each send and receive takes one nanosecond, and nothing else takes time.
-    pub fn counting_calls(mut self) -> MessageFloor {
+    pub fn counting_calls(mut self) -> MessageBaseline {
         self.clock = Moment;
         self
     }
@@ -72,7 +72,7 @@ impl MessageFloor {
     /// afterwards.
     ///
     /// # Errors
-    /// As [`elect`](MessageFloor::elect).
+    /// As [`elect`](MessageBaseline::elect).
     pub fn round_trip(&mut self) -> Result<Duration, Rejected> {
         self.exchange(Kind::Request)
     }
@@ -98,7 +98,7 @@ impl MessageFloor {
     fn send(&mut self, from: usize, to: usize, kind: Kind) {
         self.calls += 1;
         let number = self.calls;
-        self.endpoints[from].send(to, FloorMessage { from, number, kind });
+        self.endpoints[from].send(to, BaselineMessage { from, number, kind });
     }
 
     /// Receives a message of the given kind at the endpoint with index `at`. Polls until the
@@ -111,7 +111,7 @@ impl MessageFloor {
             .receive()
             .is_none_or(|message| message.kind != kind)
         {
-            if now().since(*first_miss.get_or_insert_with(now)) > FLOOR_TIMEOUT {
+            if now().since(*first_miss.get_or_insert_with(now)) > BASELINE_TIMEOUT {
                 return Err(Rejected("the floor lost a message".into()));
             }
         }

@@ -1,16 +1,16 @@
 //! Keeps a node with an empty storage from acting as a member that has lost its data.
 //!
 //! Raft assumes that a member never forgets a vote or an entry. A member that restarts on an empty
-//! volume has forgotten both, but looks like an initial member (*founder*) at its first start.
+//! volume has forgotten both, but looks like an initial member at its first start.
 //! These rules tell the two apart, without relying on the IDs of data directories:
 //!
 //! 1. A candidate with an empty log needs every voter, first in a pre-vote and then in the
 //!    election. So one member with an entry prevents a second cluster.
 //! 2. That pre-vote carries a hash of the member IDs, and a voter with another list refuses it.
 //!    Nodes with different lists could otherwise count disjoint majorities.
-//! 3. By the first rule, every founder has stored a vote before the first entry exists. A founder
-//!    that is still in term 0 and hears of an entry has therefore lost its data. It leaves term 0
-//!    only by voting in a first election, and ignores all other messages.
+//! 3. By the first rule, every initial member has stored a vote before the first entry exists. An
+//!    initial member that is still in term 0 and hears of an entry has therefore lost its data. It
+//!    leaves term 0 only by voting in a first election, and ignores all other messages.
 //! 4. A joining node does not vote while its log is empty, because a candidate could take it for
 //!    the member that had its ID before. A learner is therefore promoted only once it has an entry
 //!    and a registered data directory, even by force.
@@ -21,7 +21,8 @@
 //! # Limits
 //!
 //! - If every member with an entry is wiped, nothing shows that the cluster has existed.
-//! - A founder that is wiped within an election timeout of a first election can still vote in it.
+//! - An initial member that is wiped within an election timeout of a first election can still vote
+//!   in it.
 //! - The second rule does not cover the members of a cluster that already has entries.
 //! - The fifth rule needs a registry, so it does not cover storages without an identity.
 
@@ -36,15 +37,16 @@ use crate::{
 const HASH_BITS: u64 = u64::MAX << 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
-pub(super) struct Founding {
+pub(super) struct Bootstrap {
     /// Whether the rules apply.
     is_guarded: bool,
-    /// A node that has shown entries to this founder in term 0, and when any node last did so. The
-    /// record expires, so that a stray message from another cluster cannot stop a new one for good.
+    /// A node that has shown entries to this initial member in term 0, and when any node last did
+    /// so. The record expires, so that a stray message from another cluster cannot stop a new one
+    /// for good.
     witness: Option<(NodeId, Time)>,
 }
 
-impl Founding {
+impl Bootstrap {
     pub(super) fn is_guarded(&self) -> bool {
         self.is_guarded
     }
@@ -64,24 +66,24 @@ impl Raft {
     /// new cluster needs all its initial members, an empty joining node does not vote, and a
     /// removed member's ID is refused. A `Node` calls this unless its storage is volatile.
     pub fn guard_empty_storage(&mut self) {
-        self.ext.founding.is_guarded = true;
+        self.ext.bootstrap.is_guarded = true;
     }
 
     /// Whether the log is empty and the rules apply, so that a campaign needs every voter.
     #[doc(hidden)]
     #[cfg_attr(not(debug_assertions), inline)]
     pub fn is_empty_and_guarded(&self) -> bool {
-        self.log.last().index == 0 && self.ext.founding.is_guarded
+        self.log.last().index == 0 && self.ext.bootstrap.is_guarded
     }
 
-    /// The node whose entries show that this founder has lost its data, if there is one.
+    /// The node whose entries show that this initial member has lost its data, if there is one.
     #[doc(hidden)]
     pub fn witness_of_loss(&self) -> Option<NodeId> {
-        self.ext.founding.witness.map(|(id, _)| id)
+        self.ext.bootstrap.witness.map(|(id, _)| id)
     }
 
-    /// Whether this is a founder that has no record of any vote.
-    pub(super) fn is_new_founder(&self) -> bool {
+    /// Whether this is an initial member that has no record of any vote.
+    pub(super) fn is_bootstrapping(&self) -> bool {
         self.is_empty_and_guarded() && self.term() == Term(0) && !self.members().is_empty()
     }
 
@@ -93,11 +95,11 @@ impl Raft {
         (hash_of(self.members().ids()) & HASH_BITS) | (random & !HASH_BITS)
     }
 
-    /// Records whether `message` shows a new founder that a cluster exists. This also covers
-    /// messages that fail the identity check, as those for the founder's lost directory do.
+    /// Records whether `message` shows a new initial member that a cluster exists. This also covers
+    /// messages that fail the identity check, as those for the initial member's lost directory do.
     ///
-    /// A founder cannot rely on the first rule alone, because its list may lack the members that
-    /// were added later. It may even list only itself.
+    /// An initial member cannot rely on the first rule alone, because its list may lack the members
+    /// that were added later. It may even list only itself.
     #[cfg_attr(not(debug_assertions), inline)]
     pub(super) fn look_for_entries(&mut self, now: Time, message: &Message) {
         let shows_entries = || match message.body.inner() {
@@ -105,23 +107,23 @@ impl Raft {
             Body::PreVote { last, .. } | Body::RequestVote { last, .. } => last.index > 0,
             _ => false,
         };
-        if self.is_new_founder() && shows_entries() {
+        if self.is_bootstrapping() && shows_entries() {
             let witness = self.witness_of_loss().unwrap_or(message.from);
-            self.ext.founding.witness = Some((witness, now));
+            self.ext.bootstrap.witness = Some((witness, now));
         }
     }
 
     /// Forgets that a cluster exists if no node has shown entries for a few election timeouts.
     pub(super) fn forget_silent_witness(&mut self, now: Time) {
         let timeout = self.settings.operation_timeout();
-        let witness = &mut self.ext.founding.witness;
+        let witness = &mut self.ext.bootstrap.witness;
         witness.take_if(|(_, heard)| *heard + timeout <= now);
     }
 
     /// Whether a node with an empty log passes `message` on to the protocol.
     ///
     /// Some pre-votes are answered here instead, in the candidate's term. The protocol would adopt
-    /// that term, after which a founder could no longer tell that it has never voted.
+    /// that term, after which an initial member could no longer tell that it has never voted.
     #[cold]
     pub(super) fn passes_empty_log(&mut self, message: &Message) -> bool {
         let joins = self.members().is_empty();
@@ -136,7 +138,7 @@ impl Raft {
             {
                 (attempt, VoteResult::Refused(Refusal::OtherMembers))
             }
-            _ if !self.is_new_founder() => return true,
+            _ if !self.is_bootstrapping() => return true,
             // The remaining requests are from empty candidates, or they would have a witness.
             Body::PreVote { attempt, .. } => (attempt, VoteResult::Granted),
             Body::RequestVote { .. } => return true,
@@ -149,7 +151,7 @@ impl Raft {
 
     /// Checks that the change to the members `new` reuses no ID, and promotes no empty learner.
     pub(super) fn check_newcomers(&self, now: Time, new: &Members) -> Result<(), ChangeRefused> {
-        if !self.ext.founding.is_guarded {
+        if !self.ext.bootstrap.is_guarded {
             return Ok(());
         }
         let old = self.members();
@@ -204,7 +206,7 @@ impl Raft {
     pub fn awaits_first_registry(&self) -> bool {
         self.registry().is_none()
             && self.folder().is_some()
-            && self.ext.founding.is_guarded
+            && self.ext.bootstrap.is_guarded
             && self.role.leading().is_some()
             && self.peers().next().is_some()
     }
@@ -213,8 +215,8 @@ impl Raft {
     /// An addition would otherwise have to wait for the next heartbeat.
     #[doc(hidden)]
     pub fn prepare_addition(&mut self, at: StepContext) {
-        if self.registry().is_none() && self.ext.founding.is_guarded {
-            self.register_folders(at);
+        if self.registry().is_none() && self.ext.bootstrap.is_guarded {
+            self.register_dirs(at);
         }
     }
 

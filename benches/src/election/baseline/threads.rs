@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 
 use biglock::raft::majority;
 
-use super::endpoint::{Endpoint, FloorMessage, Kind};
+use super::endpoint::{BaselineMessage, Endpoint, Kind};
 use crate::election::{Election, Rejected};
 use crate::support::nodes::Wire;
 use crate::support::processes::spawn;
@@ -86,7 +86,8 @@ impl ThreadPerNode {
         self.unanswered += self.threads.len();
         let (from, number) = (0, self.number);
         for to in 1..=self.threads.len() {
-            self.candidate.send(to, FloorMessage { from, number, kind });
+            self.candidate
+                .send(to, BaselineMessage { from, number, kind });
         }
     }
 
@@ -137,7 +138,7 @@ fn reply(end: &Endpoint, me: usize, reached: &AtomicU64) {
             Kind::Announcement => reached.store(now().0, Ordering::Release),
             Kind::Stop => return,
         }
-        let reply = FloorMessage {
+        let reply = BaselineMessage {
             from: me,
             number: message.number,
             kind: Kind::Reply,

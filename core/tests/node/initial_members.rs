@@ -88,7 +88,7 @@ fn a_new_node_is_reported_as_new() {
 /// With another list, the node could elect itself in a term that the others share, and acknowledge
 /// what they never receive.
 #[test]
-fn a_node_restarts_only_with_its_founding_members() {
+fn a_node_restarts_only_with_its_initial_members() {
     let disk = SharedStorage::default();
     start(&disk, Config::new(1, [1, 2, 3])).expect("a new one");
     let founders = stored(&disk).founders;
@@ -138,7 +138,7 @@ fn the_current_members_are_accepted() {
     let why =
         start(&disk, Config::new(1, [1, 2])).expect_err("a node with other members does not start");
     assert!(why.contains("its log names 1, 2, 3, 4 (learner)"), "{why}");
-    // The entry may still be replaced. Then the founding members count again.
+    // The entry may still be replaced. Then the initial members count again.
     let founders = stored(&disk).founders;
     assert_eq!(founders, Some(Members::voting([1, 2, 3].map(NodeId))));
 }
@@ -198,7 +198,7 @@ fn a_node_that_missed_a_change_starts_and_keeps_its_members() {
     start(&disk, Config::new(1, [1, 2, 3])).expect("a new one");
     log(&disk, [(1, true), (2, true), (3, true), (4, true)]);
     let known = stored(&disk).members().expect("in the log").clone();
-    // Nothing binds this storage to its cluster, so the others may be founders of a new one.
+    // Nothing binds this storage to its cluster, so the others may be initial members of a new one.
     let why = start(&disk, Config::new(1, [1, 5, 6])).expect_err("it has no registry");
     assert!(why.contains("configure the members it first"), "{why}");
     for members in [vec![1, 2, 3, 4, 5], vec![1, 2, 4], vec![1, 5, 6]] {
@@ -214,7 +214,7 @@ fn a_node_that_missed_a_change_starts_and_keeps_its_members() {
         !accepts(&disk, &[1]),
         "no change leads there without this node"
     );
-    assert!(!accepts(&disk, &[]), "it is a founder");
+    assert!(!accepts(&disk, &[]), "it is an initial member");
 }
 
 /// A longer list does not make a cluster grow.
@@ -249,7 +249,7 @@ fn a_joined_node_starts_no_new_cluster() {
     start(&disk, Config::new(1, [1, 2])).expect("as they are now");
 }
 
-/// An older version did not store the founding members. Then the members in the log count. If it
+/// An older version did not store the initial members. Then the members in the log count. If it
 /// has none, the list in the settings is accepted once more. Both are stored.
 #[test]
 fn an_older_disk_keeps_the_members_in_its_log() {

@@ -158,9 +158,9 @@ fn another_id_or_cluster_number_is_named() {
     let node = alone(0, MemoryStorage::new(), bind(0, 1), ());
     warnings.expect(&["node ID 0 is reserved"], || drop(node));
 
-    let folder = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     let storage: Box<dyn Storage> =
-        Box::new(biglock_doubles::open_or_create(folder.path(), 2).unwrap());
+        Box::new(biglock_doubles::open_or_create(dir.path(), 2).unwrap());
     let node = alone(1, storage, LocalNetwork::new().transport(3), ());
     warnings.expect(&["opened for node 2", "made for node 3"], || drop(node));
 }
@@ -353,9 +353,9 @@ impl typed::State for Count {
 #[test]
 fn a_state_that_would_apply_the_log_twice_stops_its_node() {
     fn check<M: StateMachine + Clone + Default + 'static>(command: Bytes) {
-        let (_warnings, folder) = (Warnings::begin(), TempDir::new().unwrap());
+        let (_warnings, dir) = (Warnings::begin(), TempDir::new().unwrap());
         let run = |machine: &M| {
-            let storage = biglock_doubles::open_or_create(folder.path(), 1).unwrap();
+            let storage = biglock_doubles::open_or_create(dir.path(), 1).unwrap();
             let node = alone(1, storage, bind(1, 1), machine.clone());
             node.propose(command.clone()).unwrap().wait().unwrap();
             node
@@ -365,7 +365,7 @@ fn a_state_that_would_apply_the_log_twice_stops_its_node() {
             first.apply(Applied::at(100, Time::ZERO), &command);
         }
         drop(run(&first));
-        let storage = biglock_doubles::open_or_create(folder.path(), 1).unwrap();
+        let storage = biglock_doubles::open_or_create(dir.path(), 1).unwrap();
         let node = Node::start(Config::new(1, [1]), storage, bind(1, 1), first.clone()).unwrap();
         let why = node.wait_until_stopped().to_string();
         assert!(why.contains("has already applied the log"), "{why}");
@@ -380,16 +380,16 @@ fn a_state_that_would_apply_the_log_twice_stops_its_node() {
 }
 
 #[test]
-fn a_founder_is_refused_as_a_learner_until_it_joins_without_a_warning() {
-    let (warnings, folder) = (Warnings::begin(), TempDir::new().unwrap());
+fn an_initial_member_is_refused_as_a_learner_until_it_joins_without_a_warning() {
+    let (warnings, dir) = (Warnings::begin(), TempDir::new().unwrap());
     let storage =
-        |name, id: u64| biglock_doubles::open_or_create(folder.path().join(name), id).unwrap();
+        |name, id: u64| biglock_doubles::open_or_create(dir.path().join(name), id).unwrap();
     let transports = [bind(1, 1), bind(2, 1), bind(2, 1)];
-    let [leader_at, founder_at, joiner_at] = transports.each_ref().map(UdpTransport::local_addr);
-    let [leader, founder, joiner] = transports;
+    let [leader_at, sole_at, joiner_at] = transports.each_ref().map(UdpTransport::local_addr);
+    let [leader, initial_member, joiner] = transports;
     let leader = alone(1, storage("leader", 1), leader, KvStore::new());
-    let founder = alone(2, storage("founder", 2), founder, KvStore::new());
-    for node in [&leader, &founder] {
+    let initial_member = alone(2, storage("initial", 2), initial_member, KvStore::new());
+    for node in [&leader, &initial_member] {
         node.propose(Command::put("a", "b"))
             .unwrap()
             .wait()
@@ -404,7 +404,7 @@ fn a_founder_is_refused_as_a_learner_until_it_joins_without_a_warning() {
             })
             .unwrap()
     };
-    add(founder_at);
+    add(sole_at);
     let cause = "node 2 belongs to another cluster";
     until(|| match leader.change_members(&Change::Promote(id)) {
         Err(ChangeError::Refused(ChangeRefused::Address { why })) => why.contains(cause),
@@ -417,7 +417,7 @@ fn a_founder_is_refused_as_a_learner_until_it_joins_without_a_warning() {
     });
 
     // The remedy. The new node learns the address of its leader.
-    drop(founder);
+    drop(initial_member);
     leader.change_members(&Change::Remove(id)).unwrap();
     let joiner = Node::start(
         Config::joining(2),

@@ -1,5 +1,4 @@
-//! Takes the place of a node's background threads, by running their loops one iteration (*turn*) at
-//! a time.
+//! Takes the place of a node's background threads, by running their loops one iteration at a time.
 
 use biglock::node::{NodeState, NodeThreads, OpenSnapshots};
 use biglock::raft::Ballot;
@@ -35,7 +34,7 @@ impl Due {
             counting: now_if(is_over).or(raft.next_check()),
             threads: [
                 raft.election_deadline(),
-                state.upkeep_due(),
+                state.tick_due(),
                 now_if(state.has_write()),
                 now_if(state.has_apply_work()),
                 now_if(state.has_frozen()),
@@ -53,7 +52,7 @@ pub struct Loops {
     pub ballot: Option<Ballot>,
     /// The transfer thread's files.
     pub open: OpenSnapshots,
-    /// The threads whose next turn the caller takes itself.
+    /// The threads whose next iteration the caller runs itself.
     pub reserved: Vec<&'static str>,
 }
 
@@ -76,17 +75,17 @@ impl Loops {
 
     /// Runs one loop iteration of the node thread named `thread`. Blocks until that thread has work
     /// or the node stops.
-    pub fn turn(&mut self, thread: &'static str, node: &NodeThreads) {
+    pub fn run_once(&mut self, thread: &'static str, node: &NodeThreads) {
         let outside = &mut Outside::claim(thread);
         let _stopped = match thread {
             "election" => node
-                .election_turn(outside, self.ballot.take())
+                .election_iteration(outside, self.ballot.take())
                 .map(|next| self.ballot = next),
-            "leader" => node.leader_turn(outside),
-            "disk" => node.disk_turn(outside),
-            "apply" => node.apply_turn(outside),
-            "snapshot" => node.snapshot_turn(outside),
-            _ => node.transfer_turn(outside, &mut self.open),
+            "leader" => node.leader_iteration(outside),
+            "disk" => node.disk_iteration(outside),
+            "apply" => node.apply_iteration(outside),
+            "snapshot" => node.snapshot_iteration(outside),
+            _ => node.transfer_iteration(outside, &mut self.open),
         };
     }
 }

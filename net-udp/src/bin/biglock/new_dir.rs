@@ -16,9 +16,9 @@ use crate::{errors, shell, value_parsers};
 /// The name of the lock file. A running node locks both this file and one of its data files.
 pub const LOCK: &str = "lock";
 
-/// A data directory that is being filled. Unless it is [completed](NewFolder::complete), dropping
-/// this guard deletes the files and directories that were added.
-pub struct NewFolder {
+/// A data directory that is being filled. Unless it is [completed](NewDirectory::complete),
+/// dropping this guard deletes the files and directories that were added.
+pub struct NewDirectory {
     path: PathBuf,
     /// The directories that `begin` had to create, deepest first.
     created: Vec<PathBuf>,
@@ -27,15 +27,15 @@ pub struct NewFolder {
     found: Option<Vec<OsString>>,
 }
 
-impl NewFolder {
+impl NewDirectory {
     /// Creates the directory if necessary, and marks it as unfinished. An existing directory must
     /// not hold a node's data, but may contain unrelated entries such as `lost+found`.
-    pub fn begin(path: &Path) -> anyhow::Result<NewFolder> {
+    pub fn begin(path: &Path) -> anyhow::Result<NewDirectory> {
         value_parsers::check_path("into", path)?;
         let cannot = cannot_write(path);
         let whole = path::absolute(path).map_err(&cannot)?;
         let missing = (whole.ancestors()).take_while(|path| path.symlink_metadata().is_err());
-        let mut folder = NewFolder {
+        let mut dir = NewDirectory {
             created: missing.map(Into::into).collect(),
             path: whole,
             found: None,
@@ -43,23 +43,20 @@ impl NewFolder {
         let mut private = DirBuilder::new();
         #[cfg(unix)]
         std::os::unix::fs::DirBuilderExt::mode(&mut private, 0o700);
-        private
-            .recursive(true)
-            .create(&folder.path)
-            .map_err(&cannot)?;
+        private.recursive(true).create(&dir.path).map_err(&cannot)?;
         refuse_unfinished(path)?;
         // Check before `claim` too, so that a mistyped path puts no marker in a node's directory.
         list_unused(path)?;
-        folder.claim()?;
-        for above in folder.created.iter().filter_map(|created| created.parent()) {
+        dir.claim()?;
+        for above in dir.created.iter().filter_map(|created| created.parent()) {
             match sync(above) {
                 // Like a node, this command needs no permission to list the parent.
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
                 synced => synced.map_err(&cannot)?,
             }
         }
-        sync(folder.path()).map_err(&cannot)?;
-        Ok(folder)
+        sync(dir.path()).map_err(&cannot)?;
+        Ok(dir)
     }
 
     /// Creates the marker, and only then lists the directory. The marker keeps nodes and other
@@ -101,7 +98,7 @@ impl NewFolder {
     }
 }
 
-impl Drop for NewFolder {
+impl Drop for NewDirectory {
     fn drop(&mut self) {
         if let Some(found) = &self.found {
             let mut added = names(&self.path).unwrap_or_default();
@@ -118,11 +115,11 @@ impl Drop for NewFolder {
 }
 
 /// The error for a failed write to the new directory.
-pub fn cannot_write(folder: &Path) -> impl Fn(io::Error) -> anyhow::Error {
+pub fn cannot_write(dir: &Path) -> impl Fn(io::Error) -> anyhow::Error {
     move |why| {
         anyhow!(
             "cannot write to {}: {}",
-            folder.display(),
+            dir.display(),
             write_access::explain(why)
         )
     }
@@ -130,49 +127,46 @@ pub fn cannot_write(folder: &Path) -> impl Fn(io::Error) -> anyhow::Error {
 
 /// Lists a directory's entries. Fails if the directory has a node's data or a file that the storage
 /// would destroy, or if a node is using it.
-fn list_unused(folder: &Path) -> anyhow::Result<Vec<OsString>> {
+fn list_unused(dir: &Path) -> anyhow::Result<Vec<OsString>> {
     // A starting node takes the lock, looks for the marker, and only then writes its first data.
-    let is_locked = File::open(folder.join(LOCK))
+    let is_locked = File::open(dir.join(LOCK))
         .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)));
-    let path = folder.display();
-    let found = names(folder).map_err(cannot_write(folder))?;
-    if let Some(name) = found.iter().find(|name| has_data(folder, name)) {
+    let path = dir.display();
+    let found = names(dir).map_err(cannot_write(dir))?;
+    if let Some(name) = found.iter().find(|name| has_data(dir, name)) {
         let name = name.display();
         bail!("{path} is not empty, it contains a node's file {name}: choose a new directory");
     }
     ensure!(!is_locked, "{path} is in use: choose a new directory");
     let texts = found.iter().map(|name| name.to_string_lossy().into_owned());
-    disk_parts::refuse_reserved_names(folder, &Vec::from_iter(texts))?;
+    disk_parts::refuse_reserved_names(dir, &Vec::from_iter(texts))?;
     Ok(found)
 }
 
 /// Returns instructions for starting a new cluster from the completed data directory.
-pub fn next_steps(id: NodeId, folder: &Path) -> String {
+pub fn next_steps(id: NodeId, dir: &Path) -> String {
     format!(
         "Start {id} with `--data {}` and only itself in `--peers`. Then create each other node \
          with `biglock init --join` and a new data directory, start it, and add it as a member.",
-        shell::path(folder)
+        shell::path(dir)
     )
 }
 
 /// Fails if `restore` or `recover` is still filling the directory, or was killed while doing so.
-pub fn refuse_unfinished(folder: &Path) -> anyhow::Result<()> {
-    ensure!(
-        !folder.join(UNFINISHED).exists(),
-        unfinished_message(folder)
-    );
+pub fn refuse_unfinished(dir: &Path) -> anyhow::Result<()> {
+    ensure!(!dir.join(UNFINISHED).exists(), unfinished_message(dir));
     Ok(())
 }
 
 /// Lists the names of a directory's entries.
-pub fn names(folder: &Path) -> io::Result<Vec<OsString>> {
-    let entries = fs::read_dir(folder)?;
+pub fn names(dir: &Path) -> io::Result<Vec<OsString>> {
+    let entries = fs::read_dir(dir)?;
     entries.map(|entry| Ok(entry?.file_name())).collect()
 }
 
 /// Whether the file `name` holds a node's durable data. Temporary, empty and lock files do not.
-fn has_data(folder: &Path, name: &OsString) -> bool {
-    let metadata = folder.join(name).metadata();
+fn has_data(dir: &Path, name: &OsString) -> bool {
+    let metadata = dir.join(name).metadata();
     is_data_file(name) && metadata.is_ok_and(|file| file.is_file() && file.len() > 0)
 }
 
@@ -181,10 +175,10 @@ pub fn is_data_file(name: &OsStr) -> bool {
     name.to_str().is_some_and(disk_parts::is_data_file)
 }
 
-fn sync(folder: &Path) -> io::Result<()> {
+fn sync(dir: &Path) -> io::Result<()> {
     // Skip the directory fsync on Windows, which cannot open a directory like a file.
     if cfg!(unix) {
-        File::open(folder)?.sync_all()
+        File::open(dir)?.sync_all()
     } else {
         Ok(())
     }
@@ -221,7 +215,7 @@ mod tests {
     fn assert_late_claim_changes_nothing(path: &Path, words: &str) {
         let list = || std::collections::BTreeSet::from_iter(names(path).unwrap());
         let before = list();
-        let mut late = NewFolder {
+        let mut late = NewDirectory {
             path: path.into(),
             created: vec![path.into()],
             found: None,
@@ -234,19 +228,19 @@ mod tests {
 
     #[test]
     fn a_stalled_command_keeps_the_files_of_another_command() {
-        let folder = tempfile::tempdir().unwrap();
-        let other = NewFolder::begin(folder.path()).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let other = NewDirectory::begin(dir.path()).unwrap();
         biglock::DiskStorage::open_unfinished(other.path(), NodeId(1)).unwrap();
-        assert_late_claim_changes_nothing(folder.path(), "cannot write");
+        assert_late_claim_changes_nothing(dir.path(), "cannot write");
         other.complete().unwrap();
-        assert_late_claim_changes_nothing(folder.path(), "is not empty");
+        assert_late_claim_changes_nothing(dir.path(), "is not empty");
     }
 
     #[test]
     fn a_stalled_command_gives_way_to_a_node_that_has_no_data_yet() {
-        let folder = tempfile::tempdir().unwrap();
-        let lock = File::create(folder.path().join(LOCK)).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let lock = File::create(dir.path().join(LOCK)).unwrap();
         lock.try_lock().unwrap();
-        assert_late_claim_changes_nothing(folder.path(), "is in use");
+        assert_late_claim_changes_nothing(dir.path(), "is in use");
     }
 }

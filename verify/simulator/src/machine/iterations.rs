@@ -1,4 +1,4 @@
-//! Runs the loop iterations (*turns*) of a simulated node's threads, and sets the timers that wake
+//! Runs the loop iterations of a simulated node's threads, and sets the timers that wake
 //! the threads.
 
 use std::time::Duration;
@@ -42,12 +42,12 @@ impl Machine {
                 snapshot,
                 transfer,
             } = node.woken;
-            let turned = (election || election_due) && self.election_turn(context)
-                || (leader || leader_due) && self.leader_turn(context)
-                || disk && self.disk_turn(context)
-                || (apply || apply_due) && self.apply_turn(context)
-                || snapshot && self.snapshot_turn(context)
-                || (transfer || check_due) && self.transfer_turn(context);
+            let turned = (election || election_due) && self.election_iteration(context)
+                || (leader || leader_due) && self.leader_iteration(context)
+                || disk && self.disk_iteration(context)
+                || (apply || apply_due) && self.apply_iteration(context)
+                || snapshot && self.snapshot_iteration(context)
+                || (transfer || check_due) && self.transfer_iteration(context);
             if !turned {
                 break;
             }
@@ -57,15 +57,15 @@ impl Machine {
         self.arm(context);
     }
 
-    /// A turn of the election thread: see `NodeThreads::election_turn`.
-    fn election_turn(&mut self, context: &mut Context) -> bool {
+    /// An iteration of the election thread: see `NodeThreads::election_iteration`.
+    fn election_iteration(&mut self, context: &mut Context) -> bool {
         if self.is_blocked(Thread::Election) {
             return false;
         }
         let now = self.clock.at(context.now);
         let node = self.node.as_mut().expect("a node that runs");
         node.woken.election = false;
-        if !node.has_an_election_turn(now) {
+        if !node.has_election_work(now) {
             return false;
         }
         let ballot = node.ballot.take();
@@ -109,24 +109,24 @@ impl Machine {
         self.carry_out(context, Thread::Election, work);
     }
 
-    /// A turn of the leader thread: see `NodeThreads::leader_turn`.
-    fn leader_turn(&mut self, context: &mut Context) -> bool {
+    /// An iteration of the leader thread: see `NodeThreads::leader_iteration`.
+    fn leader_iteration(&mut self, context: &mut Context) -> bool {
         if self.is_blocked(Thread::Leader) {
             return false;
         }
         let now = self.clock.at(context.now);
         let node = self.node.as_mut().expect("a node that runs");
         node.woken.leader = false;
-        let due = node.shared.upkeep_due();
+        let due = node.shared.tick_due();
         if node.shared.stopped().is_some() || due.is_none_or(|due| now < due) {
             return false;
         }
         let work = self.section(context, |shared, now| {
-            shared.upkeep(now);
+            shared.tick(now);
             shared.take_messages()
         });
         let node = self.node.as_mut().expect("a node that runs");
-        let due = node.shared.upkeep_due();
+        let due = node.shared.tick_due();
         assert!(
             due.is_none_or(|due| now < due),
             "{}: what was due is due again at once",
@@ -136,8 +136,8 @@ impl Machine {
         true
     }
 
-    /// A turn of the disk thread: see `NodeThreads::disk_turn`.
-    fn disk_turn(&mut self, context: &mut Context) -> bool {
+    /// An iteration of the disk thread: see `NodeThreads::disk_iteration`.
+    fn disk_iteration(&mut self, context: &mut Context) -> bool {
         if self.is_blocked(Thread::Disk) {
             return false;
         }
@@ -151,15 +151,15 @@ impl Machine {
         true
     }
 
-    /// A turn of the apply thread: see `NodeThreads::apply_turn`.
-    fn apply_turn(&mut self, context: &mut Context) -> bool {
+    /// An iteration of the apply thread: see `NodeThreads::apply_iteration`.
+    fn apply_iteration(&mut self, context: &mut Context) -> bool {
         let busy = self.is_blocked(Thread::Apply);
         let node = self.node.as_mut().expect("a node that runs");
         if busy || node.job.is_some() {
             return false;
         }
         node.woken.apply = false;
-        node.shared.end_apply_turn();
+        node.shared.end_apply_iteration();
         node.shared.end_apply_pause(self.clock.at(context.now));
         if !node.shared.has_apply_work() {
             return false;
@@ -197,9 +197,9 @@ impl Machine {
         }
         let idle = |thread| !self.is_blocked(thread);
         let pause_is_over = node.shared.apply_pause_end().is_some_and(|end| end <= now);
-        let lost = if idle(Thread::Election) && node.has_an_election_turn(now) {
+        let lost = if idle(Thread::Election) && node.has_election_work(now) {
             "election"
-        } else if idle(Thread::Leader) && node.shared.upkeep_due().is_some_and(|due| due <= now) {
+        } else if idle(Thread::Leader) && node.shared.tick_due().is_some_and(|due| due <= now) {
             "leader"
         } else if idle(Thread::Disk) && node.shared.has_write() {
             "disk"
