@@ -3,7 +3,7 @@
 //! | file | checks | who runs it |
 //! |---|---|---|
 //! | `invariants.rs` | the state after a critical section | every node |
-//! | `steps.rs`, `lease_promises.rs` | each state transition; leases | model checkers, the simulator |
+//! | `steps.rs`, `lease_promises.rs` | each transition; leases | model checkers, the simulator |
 //! | `validation.rs` | whether a correct node could have sent a message | a node, before `receive` |
 
 macro_rules! require {
