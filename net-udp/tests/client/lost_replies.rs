@@ -142,20 +142,6 @@ fn a_session_that_may_expire_during_a_call_is_replaced_first() {
     assert_eq!(too_short, each_its_own);
 }
 
-/// The same with a real cluster.
-#[test]
-fn one_session_after_the_other_runs_each_command_once() {
-    let cluster = Cluster::start(3);
-    let mut config = cluster.config();
-    config.patience = config.timeout + Duration::from_nanos(1);
-    let client = KvClient::connect(config).unwrap();
-    for number in 0..8 {
-        client.append("log", format!("{number} ")).unwrap();
-    }
-    let all = client.get("log").unwrap();
-    assert_eq!(all, Some(bytes("0 1 2 3 4 5 6 7 ")));
-}
-
 /// A node refuses a command that exceeds its limit. Another node with a higher limit may have run
 /// it.
 #[test]

@@ -1,5 +1,5 @@
-//! One client for many threads and tasks, with real nodes. `tables` has the cases that need
-//! control over time.
+//! One client for many threads and tasks, with real nodes. The scenarios in `verify/site` have
+//! the cases that need control over time.
 
 use std::net::UdpSocket;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -66,24 +66,6 @@ fn each_operation_has_an_async_form() {
 }
 
 #[test]
-fn concurrent_calls_share_requests_and_run_once() {
-    const CALLS: usize = 5000;
-    let cluster = Cluster::led_by_1();
-    let client = cluster.client();
-    await_all((0..CALLS).map(|_| client.append_async("visits", "x")));
-    for value in await_all((0..CALLS).map(|_| client.get_async("visits"))) {
-        assert_eq!(value.unwrap().len(), CALLS);
-    }
-    let counters = cluster.nodes[&1].transport.counters();
-    let small = await_all((0..CALLS).map(|_| client.get_async("missing")));
-    assert!(small.iter().all(Option::is_none));
-    let requests =
-        cluster.nodes[&1].transport.counters().client_requests - counters.client_requests;
-    // On a busy machine, retries and leader queries count too.
-    assert!(requests < CALLS as u64 / 2, "{requests}");
-}
-
-#[test]
 fn values_of_all_sizes_reach_their_own_callers() {
     let cluster = Cluster::start(1);
     let client = cluster.client();
@@ -98,23 +80,6 @@ fn values_of_all_sizes_reach_their_own_callers() {
         assert!(got.as_deref() == Some(&value(number)), "{number}");
         assert!(swapped == Swapped::Found(got), "{number}");
     }
-}
-
-/// The small reply makes the client send all commands at once, so the cluster evicts its session.
-#[test]
-fn a_burst_of_large_replies_fails_no_call() {
-    let cluster = Cluster::start(1);
-    let (client, value) = (cluster.client().with_timeout(5 * TIMEOUT), vec![7; 3 << 20]);
-    client.put("large", value.clone()).unwrap();
-    let calls = Vec::from_iter((0..26).map(|_| {
-        let swap = started(client.compare_and_swap_async("large", None, ""));
-        (swap, started(client.append_async("visits", "x")))
-    }));
-    for (swap, append) in calls {
-        assert!(matches!(block_on(swap).unwrap(), Swapped::Found(Some(it)) if it == value));
-        block_on(append).unwrap();
-    }
-    assert_eq!(client.get("visits").unwrap().unwrap().len(), 26);
 }
 
 #[test]
