@@ -1,8 +1,4 @@
-//! Measures commit latency and its lower bound, throughput, and a follower's catch-up time.
+//! Measures commit latency and its lower bound, and throughput.
 
 pub mod baseline;
-pub mod benchmarks;
-pub mod catch_up;
 pub mod cluster;
-pub mod large_commands;
-pub mod tcp;

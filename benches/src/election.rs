@@ -2,13 +2,9 @@
 //! election's messages take without any Raft logic.
 
 pub mod baseline;
-pub mod benchmarks;
 pub mod cluster;
-pub mod hops;
 pub mod paired;
-pub mod progress;
-pub mod protocol_only;
-pub mod step_trace;
+mod progress;
 
 use std::fmt;
 use std::time::Duration;
@@ -29,10 +25,10 @@ pub const MAX_REJECTED: usize = 100;
 /// One election, measured from the moment at which the candidate's election deadline fires.
 #[derive(Clone, Copy, Debug)]
 pub struct Election {
-    /// The time until the candidate is leader. The result tables label this time "(a)".
+    /// The time until the candidate is leader. Criterion's names label this time "a leader".
     pub leader: Duration,
-    /// The time until a majority, including the leader, knows the new leader. The result tables
-    /// label this time "(b)".
+    /// The time until a majority, including the leader, knows the new leader. Criterion's names
+    /// label this time "b majority".
     pub majority: Duration,
 }
 
@@ -47,14 +43,5 @@ pub struct Rejected(pub String);
 impl fmt::Display for Rejected {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
-    }
-}
-
-/// Returns a line of output that reports how many invalid elections were retried, or an empty
-/// string if there were none.
-pub fn rejected_note(rejected: usize) -> String {
-    match rejected {
-        0 => String::new(),
-        _ => format!("    invalid elections, which were repeated: {rejected}\n"),
     }
 }

@@ -3,7 +3,6 @@
 //! A [`Scenario`](scenario::Scenario) describes a cluster and the failure of its leader.
 //! [`Rounds`](rounds::Rounds) starts that cluster, and repeats the failure.
 
-pub mod benchmarks;
 pub mod child;
 mod cluster;
 pub mod etcd;

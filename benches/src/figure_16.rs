@@ -3,7 +3,7 @@
 //!
 //! The elections are simulated in virtual time, so one seed always gives the same figure.
 
-pub mod outage;
+mod outage;
 
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;

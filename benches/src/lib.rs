@@ -1,12 +1,11 @@
 //! Shared code of Biglock's benchmarks. `docs/methods.md` defines what each benchmark measures.
 //!
-//! The criterion benchmarks are grouped by topic, in files such as `election/benchmarks.rs`.
+//! The benchmarks that use criterion are in the package `biglock-criterion`.
 
 pub mod commit;
 pub mod election;
 pub mod failover;
 pub mod figure_16;
-pub mod large_state;
 pub mod report;
 pub mod situation;
 pub mod support;

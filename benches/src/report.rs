@@ -1,6 +1,6 @@
-//! Runs criterion's benchmarks, and prints their results as tables.
+//! Formats the results of criterion's benchmarks as tables.
 
-mod failovers;
+pub mod failovers;
+pub mod latencies;
 pub mod overview;
-pub mod summary;
-pub mod targets;
+pub mod rows;

@@ -7,7 +7,7 @@ pub mod hosts;
 pub mod load;
 pub mod nodes;
 pub(crate) mod pauses;
-pub mod plausibility;
+pub(crate) mod plausibility;
 pub mod plot;
 pub mod processes;
 pub mod reservoir;

@@ -26,7 +26,7 @@ const MIN_COMMANDS: u64 = 2000;
 const MAX_SAMPLES: usize = 10_000;
 
 /// A cluster that is replaced after [`MAX_COMMANDS`].
-pub struct RenewedCluster {
+struct RenewedCluster {
     start: Start,
     running: Option<Box<dyn MeasuredCluster>>,
     committed: u64,
@@ -34,7 +34,7 @@ pub struct RenewedCluster {
 
 impl RenewedCluster {
     /// Stores the `start` function. No cluster is started until the first call of `commit`.
-    pub fn new(start: Start) -> RenewedCluster {
+    fn new(start: Start) -> RenewedCluster {
         RenewedCluster {
             start,
             running: None,
@@ -43,7 +43,7 @@ impl RenewedCluster {
     }
 
     /// As [`MeasuredCluster::commit`]. The time excludes the start of a cluster.
-    pub fn commit(&mut self, commands: u64, in_flight: usize) -> Duration {
+    fn commit(&mut self, commands: u64, in_flight: usize) -> Duration {
         if self.committed + commands > MAX_COMMANDS {
             self.running = None;
             self.committed = 0;

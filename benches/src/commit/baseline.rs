@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::commit::cluster::Kind;
 use crate::election::baseline::MessageBaseline;
 use crate::support::disk::Disk;
 use crate::support::nodes::Store;
@@ -17,15 +16,15 @@ pub struct CommitBaseline {
 }
 
 impl CommitBaseline {
-    /// Opens the sockets or channels, and for durable storage creates the files under `scratch`.
+    /// Opens the sockets, and for durable storage creates the file under `scratch`.
     ///
     /// # Panics
     /// If the system provides no sockets or files.
-    pub fn start(kind: Kind, scratch: &Path) -> CommitBaseline {
+    pub fn start(nodes: usize, store: Store, scratch: &Path) -> CommitBaseline {
         let disk = || Disk::open(scratch).expect("a directory");
         CommitBaseline {
-            messages: MessageBaseline::start(kind.wire, kind.nodes, false),
-            disk: (kind.store == Store::Durable).then(disk),
+            messages: MessageBaseline::start(nodes, false),
+            disk: (store == Store::Durable).then(disk),
         }
     }
 
@@ -36,7 +35,8 @@ impl CommitBaseline {
     /// If the disk fails, or a message is lost.
     pub fn measure(&mut self) -> (Duration, Duration) {
         let disk = self.disk.as_mut();
-        let write = disk.map(|disk| disk.raw_without_pause().expect("a disk without errors"));
+        // Do not pause around the write, because back-to-back commits keep the disk busy too.
+        let write = disk.map(|disk| disk.write().expect("a disk without errors"));
         if write.is_some() {
             // Run an untimed round trip to warm the CPU caches again after the disk write.
             self.messages.round_trip().expect("no message is lost");

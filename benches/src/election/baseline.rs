@@ -4,28 +4,33 @@
 //! In each round, the candidate sends to just enough voters for a majority. The last of these
 //! voters receives the request and replies, and the candidate receives the reply. All other sends
 //! and receives could run in parallel on other cores, so they are not timed. Thread wake-ups are
-//! left out too, because a node can avoid them by spinning. The modules [`threads`] and
-//! [`hand_offs`] do include the other messages and the wake-ups.
+//! left out too, because a node can avoid them by spinning.
 
-mod endpoint;
-pub mod hand_offs;
-pub mod threads;
-
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use biglock::raft::majority;
 
-use crate::election::{BASELINE_TIMEOUT, Election, Rejected};
-use crate::support::nodes::Wire;
+use crate::election::{BASELINE_TIMEOUT, Rejected};
 use crate::support::stopwatch::{Moment, SILENCE, now, pause};
-use endpoint::{BaselineMessage, Endpoint, Kind};
+
+/// The size of a dummy datagram in bytes. It is at least as large as a real RequestVote over UDP.
+const DATAGRAM: usize = 48;
 
 const CANDIDATE: usize = 0;
 
+/// The kind of a dummy message, which is the content of its datagram.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Request,
+    Announcement,
+    Reply,
+}
+
 /// Measures a lower bound for election latency by exchanging dummy messages. Only a majority of the
-/// nodes take part. Each is just a socket or channel, operated by the calling thread.
+/// nodes take part. Each is just a socket, operated by the calling thread.
 pub struct MessageBaseline {
-    endpoints: Vec<Endpoint>,
+    endpoints: Vec<(UdpSocket, SocketAddr)>,
     rounds: usize,
     /// The number of sends and receives so far.
     calls: u64,
@@ -35,12 +40,16 @@ pub struct MessageBaseline {
 }
 
 impl MessageBaseline {
-    /// Opens the endpoints for a cluster of this size.
-    pub fn start(wire: Wire, nodes: usize, pre_vote: bool) -> MessageBaseline {
-        let endpoints = Endpoint::all(wire, majority(nodes));
-        endpoints.iter().for_each(Endpoint::never_block);
+    /// Opens the sockets for a cluster of this size.
+    pub fn start(nodes: usize, pre_vote: bool) -> MessageBaseline {
+        let endpoint = |_| {
+            let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
+            socket.set_nonblocking(true).expect("an open socket");
+            let address = socket.local_addr().expect("an address");
+            (socket, address)
+        };
         MessageBaseline {
-            endpoints,
+            endpoints: (0..majority(nodes)).map(endpoint).collect(),
             rounds: 1 + usize::from(pre_vote),
             calls: 0,
             clock: |_| now(),
@@ -53,11 +62,12 @@ impl MessageBaseline {
         self
     }
 
-    /// Measures the lower bound of one election; then pauses for [`SILENCE`].
+    /// Measures the lower bound of one election, until a majority knows the leader. Then pauses for
+    /// [`SILENCE`].
     ///
     /// # Errors
     /// If a message was lost. Do not use `self` again after an error.
-    pub fn elect(&mut self) -> Result<Election, Rejected> {
+    pub fn elect(&mut self) -> Result<Duration, Rejected> {
         // Warm up the caches, so that the result does not depend on what ran before.
         self.round_trip()?;
         let leader = (0..self.rounds)
@@ -65,7 +75,7 @@ impl MessageBaseline {
             .sum::<Result<Duration, _>>()?;
         let majority = leader + self.exchange(Kind::Announcement)?;
         pause(SILENCE);
-        Ok(Election { leader, majority })
+        Ok(majority)
     }
 
     /// Measures the lower bound of one round trip to a majority. Unlike `elect`, it does not pause
@@ -97,8 +107,10 @@ impl MessageBaseline {
 
     fn send(&mut self, from: usize, to: usize, kind: Kind) {
         self.calls += 1;
-        let number = self.calls;
-        self.endpoints[from].send(to, BaselineMessage { from, number, kind });
+        // A lost message shows up as a timeout in `receive`.
+        let _ = self.endpoints[from]
+            .0
+            .send_to(&[kind as u8; DATAGRAM], self.endpoints[to].1);
     }
 
     /// Receives a message of the given kind at the endpoint with index `at`. Polls until the
@@ -106,11 +118,8 @@ impl MessageBaseline {
     /// has returned.
     fn receive(&mut self, at: usize, kind: Kind) -> Result<(), Rejected> {
         self.calls += 1;
-        let mut first_miss = None;
-        while self.endpoints[at]
-            .receive()
-            .is_none_or(|message| message.kind != kind)
-        {
+        let (mut first_miss, mut datagram) = (None, [0; DATAGRAM]);
+        while self.endpoints[at].0.recv_from(&mut datagram).is_err() || datagram[0] != kind as u8 {
             if now().since(*first_miss.get_or_insert_with(now)) > BASELINE_TIMEOUT {
                 return Err(Rejected("the floor lost a message".into()));
             }

@@ -10,16 +10,14 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use biglock::lock::{Guarded, Monitor};
-use biglock::node::NodeState;
 use biglock::raft::{Raft, majority};
-use biglock::{Clock, Node, Outside, Time, Transport};
+use biglock::{Clock, Node, Outside, Time};
+use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use crate::election::progress::{Progress, ProgressObserver};
-use crate::election::step_trace::Trace;
 use crate::election::{BASELINE_TIMEOUT, Election, ROUND_TIMEOUT, Rejected};
-use crate::support::nodes::{Store, Wire, config, start, store, transports};
+use crate::support::nodes::{Store, config, store, transports};
 use crate::support::stopwatch::{Moment, SILENCE, now, pause};
 
 /// How long to wait for the leader to step down after its manual clock was advanced. If it is still
@@ -31,14 +29,12 @@ const LATE: Duration = Duration::from_millis(100);
 const LAST_STEP: Duration = Duration::from_nanos(1);
 
 /// The configuration of a cluster.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Setup {
     /// Number of nodes.
     pub nodes: usize,
     /// Whether pre-vote is on.
     pub pre_vote: bool,
-    /// The transport.
-    pub wire: Wire,
     /// The storage.
     pub store: Store,
 }
@@ -56,68 +52,23 @@ impl Setup {
     }
 }
 
-/// A running node that the benchmark can drive. Its Raft state must be guarded by a `Monitor` with
-/// a manual clock.
-pub trait Member {
-    /// The state that the node's lock guards.
-    type State: Guarded;
-
-    /// Returns the node's monitor, which holds its lock and its clock.
-    fn monitor(&self) -> &Monitor<Self::State>;
-
-    /// Returns the Raft state machine within the guarded state.
-    fn raft(state: &Self::State) -> &Raft;
-}
-
-impl Member for Node {
-    type State = NodeState;
-
-    fn monitor(&self) -> &Monitor<NodeState> {
-        self.internals().monitor()
-    }
-
-    fn raft(state: &NodeState) -> &Raft {
-        &state.raft
-    }
-}
-
 /// A cluster of real nodes.
-pub struct Cluster<M = Node> {
+pub struct Cluster {
     setup: Setup,
-    nodes: Vec<M>,
+    nodes: Vec<Node>,
     progress: Arc<Progress>,
     outside: Outside,
     term: u64,
     leader: Option<usize>,
-    _dir: Option<TempDir>,
+    _dir: TempDir,
 }
 
 impl Cluster {
     /// Starts the nodes, with their files in a new directory under `scratch`.
     pub fn start(setup: Setup, scratch: &Path) -> Cluster {
-        Cluster::over(transports(setup.wire, setup.nodes), setup, scratch)
-    }
-
-    /// Like `start`, but uses the given transports instead of creating them from `setup.wire`.
-    pub fn over(transports: Vec<Arc<dyn Transport>>, setup: Setup, scratch: &Path) -> Cluster {
-        Cluster::with(transports, setup, scratch, None)
-    }
-
-    /// Like [`start`](Cluster::start), but also records every step of every thread in `trace`.
-    pub fn traced(setup: Setup, scratch: &Path, trace: &Trace) -> Cluster {
-        let transports = transports(setup.wire, setup.nodes);
-        Cluster::with(transports, setup, scratch, Some(trace))
-    }
-
-    fn with(
-        transports: Vec<Arc<dyn Transport>>,
-        setup: Setup,
-        scratch: &Path,
-        trace: Option<&Trace>,
-    ) -> Cluster {
         let dir = TempDir::new_in(scratch).expect("a temporary directory");
         let progress = Arc::new(Progress::new(setup.nodes));
-        let nodes = transports
+        let nodes = transports(setup.nodes)
             .into_iter()
             .enumerate()
             .map(|(node, transport)| {
@@ -134,32 +85,10 @@ impl Cluster {
                 config.ordered_succession = false;
                 config.clock = Clock::manual();
                 let storage = store(setup.store, dir.path(), node);
-                match trace {
-                    None => start(config, storage, transport, Arc::new(observer)),
-                    Some(trace) => {
-                        let storage = Box::new(trace.storage(node, storage));
-                        let transport = Arc::new(trace.transport(node, transport));
-                        start(
-                            config,
-                            storage,
-                            transport,
-                            Arc::new(trace.observer(observer)),
-                        )
-                    }
-                }
+                Node::start_observed(config, storage, transport, (), Some(Arc::new(observer)))
+                    .expect("the node starts")
             })
             .collect();
-        Cluster {
-            _dir: Some(dir),
-            ..Cluster::of(nodes, setup, progress)
-        }
-    }
-}
-
-impl<M: Member> Cluster<M> {
-    /// Builds a cluster from newly started nodes. The nodes must use the default timeouts, and
-    /// their observers must report to `progress`.
-    pub fn of(nodes: Vec<M>, setup: Setup, progress: Arc<Progress>) -> Cluster<M> {
         let mut cluster = Cluster {
             setup,
             nodes,
@@ -167,7 +96,7 @@ impl<M: Member> Cluster<M> {
             outside: Outside::claim("bench"),
             term: 0,
             leader: None,
-            _dir: None,
+            _dir: dir,
         };
         cluster.settle();
         // Run a warm-up election, and ignore its result: it may be invalid just because some
@@ -181,18 +110,8 @@ impl<M: Member> Cluster<M> {
     /// # Errors
     /// If the election was not valid. This cluster can't be used any more then.
     pub fn elect(&mut self) -> Result<Election, Rejected> {
-        self.fire().map(|(election, _)| election)
-    }
-
-    /// Like `elect`, but also returns the candidate's index and the time its election timeout
-    /// fired.
-    ///
-    /// # Errors
-    /// As [`elect`](Cluster::elect).
-    pub fn fire(&mut self) -> Result<(Election, (usize, Moment)), Rejected> {
-        let candidate = self.candidate();
         let fired = self.campaign()?;
-        Ok((self.conclude(fired)?, (candidate, fired)))
+        self.conclude(fired)
     }
 
     /// The first half of [`elect`](Cluster::elect): fires the candidate's election timeout, and
@@ -204,7 +123,7 @@ impl<M: Member> Cluster<M> {
     pub fn campaign(&mut self) -> Result<Moment, Rejected> {
         let messages = self.setup.messages();
         self.progress.expect(messages);
-        let monitor = self.nodes[self.candidate()].monitor();
+        let monitor = self.nodes[self.candidate()].internals().monitor();
         let deadline = monitor.clock().now() + LAST_STEP;
 
         let fired = now();
@@ -310,14 +229,14 @@ impl<M: Member> Cluster<M> {
     }
 
     fn read<T>(&mut self, node: usize, read: impl FnOnce(&Raft, Time) -> T) -> T {
-        let monitor = self.nodes[node].monitor();
+        let monitor = self.nodes[node].internals().monitor();
         monitor.enter(&mut self.outside, "read the state", |section| {
-            read(M::raft(section), section.now())
+            read(&section.raft, section.now())
         })
     }
 
     fn pass(&mut self, node: usize, time: Duration) {
-        let monitor = self.nodes[node].monitor();
+        let monitor = self.nodes[node].internals().monitor();
         monitor.tick(&mut self.outside, monitor.clock().now() + time);
     }
 }

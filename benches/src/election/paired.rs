@@ -4,71 +4,34 @@
 //! A temporary slowdown of the machine then affects both measurements, so they stay comparable.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::election::baseline::MessageBaseline;
 use crate::election::cluster::{Cluster, Setup};
-use crate::election::protocol_only::ProtocolOnly;
 use crate::election::{Election, MAX_REJECTED, Rejected};
 use crate::support::disk::Disk;
-use crate::support::nodes::{Store, Wire};
-use crate::support::results::{Elections, add};
+use crate::support::nodes::Store;
+use crate::support::results::{Elections, Latencies, add};
+use crate::support::stopwatch::{SILENCE, pause};
 
 /// Runs the elections of one cluster configuration, and collects their results. The nodes start
 /// lazily on the first election, so a benchmark that is filtered out costs nothing.
 pub struct PairedElections {
-    kind: Kind,
-    running: Option<Running>,
+    scratch: PathBuf,
+    running: Option<(Cluster, MessageBaseline, Option<Disk>)>,
     record: Elections,
 }
 
-enum Kind {
-    ProtocolOnly(usize, bool),
-    Cluster(Setup, PathBuf),
-}
-
-enum Running {
-    ProtocolOnly(ProtocolOnly),
-    Cluster(Box<Cluster>, MessageBaseline, Option<Box<Disk>>),
-}
-
 impl PairedElections {
-    /// Prepares elections of the Raft state machines alone, without transport or storage.
-    pub fn protocol_only(nodes: usize, pre_vote: bool) -> PairedElections {
-        PairedElections {
-            kind: Kind::ProtocolOnly(nodes, pre_vote),
-            running: None,
-            record: Elections {
-                wire: "pure".into(),
-                nodes,
-                pre_vote,
-                ..Elections::default()
-            },
-        }
-    }
-
     /// Prepares elections of real nodes, which keep their files under `scratch`.
-    pub fn cluster(
-        nodes: usize,
-        pre_vote: bool,
-        wire: Wire,
-        store: Store,
-        scratch: &Path,
-    ) -> PairedElections {
-        let setup = Setup {
-            nodes,
-            pre_vote,
-            wire,
-            store,
-        };
+    pub fn new(setup: Setup, scratch: &Path) -> PairedElections {
         PairedElections {
-            kind: Kind::Cluster(setup, scratch.into()),
+            scratch: scratch.into(),
             running: None,
             record: Elections {
-                wire: wire.to_string(),
-                store: Some(store.to_string()),
-                nodes,
-                pre_vote,
-                ..Elections::default()
+                setup,
+                latencies: Latencies::default(),
+                rejected: 0,
             },
         }
     }
@@ -93,52 +56,30 @@ impl PairedElections {
     }
 
     fn try_elect(&mut self) -> Result<Election, Rejected> {
-        let record = &mut self.record;
-        let election = match self.running.get_or_insert_with(|| self.kind.start()) {
-            Running::ProtocolOnly(cluster) => cluster.elect()?,
-            Running::Cluster(cluster, floor, disk) => {
-                let election = cluster.elect()?;
-                let floor = floor.elect()?;
-                add(&mut record.leader.floor, floor.leader);
-                add(&mut record.majority.floor, floor.majority);
-                if let Some(disk) = disk {
-                    // Time a write to a plain file, and then a write through the node's type of
-                    // storage. Each is preceded by an unrecorded write that warms up the caches.
-                    disk.raw().expect("a disk without errors");
-                    add(
-                        &mut record.raw_write,
-                        disk.raw().expect("a disk without errors"),
-                    );
-                    disk.store();
-                    add(&mut record.store_write, disk.store());
-                }
-                election
+        let (setup, scratch) = (self.record.setup, &self.scratch);
+        let (cluster, floor, disk) = self.running.get_or_insert_with(|| {
+            let disk =
+                (setup.store == Store::Durable).then(|| Disk::open(scratch).expect("a disk"));
+            let floor = MessageBaseline::start(setup.nodes, setup.pre_vote);
+            (Cluster::start(setup, scratch), floor, disk)
+        });
+        let election = cluster.elect()?;
+        let messages = floor.elect()?;
+        let mut write = Duration::ZERO;
+        if let Some(disk) = disk {
+            // The first write only warms up the caches.
+            for _ in 0..2 {
+                write = disk.write().expect("a disk without errors");
+                pause(SILENCE);
             }
-        };
-        add(&mut record.leader.measured, election.leader);
-        add(&mut record.majority.measured, election.majority);
+        }
+        add(&mut self.record.latencies.measured, election.majority);
+        self.record.latencies.add_floor(messages, write);
         Ok(election)
     }
 
     /// Stops the nodes and returns the results.
     pub fn finish(self) -> Elections {
         self.record
-    }
-}
-
-impl Kind {
-    fn start(&self) -> Running {
-        match self {
-            Kind::ProtocolOnly(nodes, pre_vote) => {
-                Running::ProtocolOnly(ProtocolOnly::new(*nodes, *pre_vote))
-            }
-            Kind::Cluster(setup, scratch) => {
-                let disk = (setup.store == Store::Durable)
-                    .then(|| Box::new(Disk::open(scratch).expect("a disk")));
-                let cluster = Box::new(Cluster::start(*setup, scratch));
-                let floor = MessageBaseline::start(setup.wire, setup.nodes, setup.pre_vote);
-                Running::Cluster(cluster, floor, disk)
-            }
-        }
     }
 }

@@ -7,7 +7,6 @@ use std::thread::Thread;
 
 use biglock::lock::{Observer, Step};
 use biglock::node::NodeState;
-use biglock::raft::Raft;
 
 use crate::support::stopwatch::{Moment, now};
 
@@ -57,11 +56,6 @@ impl Progress {
         (known.term.load(Ordering::Acquire) == term)
             .then(|| Moment(known.at.load(Ordering::Relaxed)))
     }
-
-    /// The latest term whose leader `node` knows.
-    pub fn latest_term(&self, node: usize) -> u64 {
-        self.nodes[node].term.load(Ordering::Acquire)
-    }
 }
 
 /// Observes one node's critical sections, and reports them to the cluster's `Progress`.
@@ -80,15 +74,9 @@ impl Observer<NodeState> for ProgressObserver {
         step: Step,
         state: Option<&NodeState>,
     ) {
-        if let (Step::Left(_), Some(state)) = (step, state) {
-            self.section_ends(&state.raft, section == "handle a message");
-        }
-    }
-}
-
-impl ProgressObserver {
-    /// Records the end of one of this node's critical sections. Call it with the node's lock held.
-    pub fn section_ends(&self, raft: &Raft, has_handled_message: bool) {
+        let (Step::Left(_), Some(NodeState { raft, .. })) = (step, state) else {
+            return;
+        };
         let progress = &*self.progress;
         let known = &progress.nodes[self.node];
         let term = raft.term().0;
@@ -97,7 +85,7 @@ impl ProgressObserver {
             known.at.store(now().0, Ordering::Relaxed);
             known.term.store(term, Ordering::Release);
         }
-        if has_handled_message
+        if section == "handle a message"
             && progress.handled.fetch_add(1, Ordering::AcqRel) + 1
                 == progress.last.load(Ordering::Relaxed)
         {

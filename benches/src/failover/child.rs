@@ -2,6 +2,7 @@
 //! closes, as the `biglock` binary can. Unlike that binary, it can also simulate a slow disk.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -54,7 +55,8 @@ pub fn run_node() -> bool {
         });
     }
     spawn("parent", move || {
-        processes::orders::<()>().for_each(drop);
+        // The pipe closes when the parent exits for any reason.
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
         let _ = end.send(());
     });
     let node = Arc::new(start(description));

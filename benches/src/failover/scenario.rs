@@ -30,7 +30,10 @@ pub enum Failure {
 
 impl Failure {
     /// Checks that this system can cause the failure.
-    pub(crate) fn check(self) -> Result<(), String> {
+    ///
+    /// # Errors
+    /// Why it cannot.
+    pub fn check(self) -> Result<(), String> {
         check_signals()?;
         if self == Failure::Dead {
             check_namespaces()
@@ -145,9 +148,7 @@ pub struct Scenario {
     pub timeouts: Timeouts,
     /// [`Config::pre_vote`].
     pub pre_vote: bool,
-    /// [`Config::ordered_succession`]. Defaults to true when loading results saved by earlier
-    /// releases, which lack this field.
-    #[serde(default = "is_ordered_by_default")]
+    /// [`Config::ordered_succession`].
     pub ordered_succession: bool,
     /// [`UdpConfig::check_processes`](biglock_udp::UdpConfig::check_processes).
     pub check_processes: bool,
@@ -158,10 +159,6 @@ pub struct Scenario {
     pub sync: Duration,
     /// The network.
     pub network: Network,
-}
-
-fn is_ordered_by_default() -> bool {
-    true
 }
 
 impl Scenario {
@@ -229,10 +226,8 @@ pub struct Samples {
     /// The latencies of writes between failovers. A long run keeps only a random subset.
     pub writes: Vec<u64>,
     /// The count, sum and extremes of the write latencies that were not kept in `writes`.
-    #[serde(default)]
     pub omitted_writes: Totals,
     /// The number of writes that failed while the cluster was healthy. They have no latency sample.
-    #[serde(default)]
     pub failed_writes: usize,
     /// The longest scheduling pause, measured by how late an otherwise idle thread woke up.
     pub stall: u64,

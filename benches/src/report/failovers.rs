@@ -1,8 +1,6 @@
 //! Formats the failover results as tables of client-visible outages and of election times.
 
-use std::fmt::{self, Write as _};
-
-use crate::failover::benchmarks::{OUTAGES, OutageRow};
+use super::rows::{OUTAGES, OutageRow};
 use crate::failover::scenario::{Failure, Measured, Samples, System};
 use crate::support::statistics::{mean, p99, quantile};
 use crate::support::table::{Table, millis, yes_or_no};
@@ -46,10 +44,10 @@ pub(super) fn outage_cells(biglock: &Samples, etcd: &Samples) -> [String; 7] {
     ]
 }
 
-/// Appends the results of the `outage` bench target to `page`. `age` is their age in seconds.
-pub(super) fn outages(page: &mut String, measured: &[Measured], age: u64) -> fmt::Result {
+/// Formats the results of the `outage` bench target.
+pub fn outages(measured: &[Measured]) -> String {
     let table = outage_table();
-    writeln!(page, "\n{OUTAGE_TITLE}\n{}", table.heading())?;
+    let mut page = format!("\n{OUTAGE_TITLE}\n{}\n", table.heading());
     let none = Samples::default();
     for row in &OUTAGES {
         let [biglock, etcd] = [false, true].map(|is_etcd| {
@@ -60,14 +58,13 @@ pub(super) fn outages(page: &mut String, measured: &[Measured], age: u64) -> fmt
             found.map_or(&none, |(_, samples)| samples)
         });
         let cells = outage_cells(biglock, etcd);
-        writeln!(page, "{}", table.row(&outage_label(row), cells))?;
+        page += &(table.row(&outage_label(row), cells) + "\n");
     }
-    writeln!(page, "{CONDITIONS}\n  Measured {age} s ago.")
+    page + CONDITIONS + "\n"
 }
 
-/// Appends the results of the `failover` or `killed_leader` bench target to `page`. `age` is their
-/// age in seconds.
-pub(super) fn elections(page: &mut String, measured: &[Measured], age: u64) -> fmt::Result {
+/// Formats the results of the `failover` or `killed_leader` bench target.
+pub fn elections(measured: &[Measured]) -> String {
     let table = Table::new("leader", 6)
         .text("store", 7)
         .text("pre-vote", 8)
@@ -77,12 +74,10 @@ pub(super) fn elections(page: &mut String, measured: &[Measured], age: u64) -> f
         .numbers(["samples"], 7)
         .numbers(["p50", "mean", "p90", "max", "split"], 6)
         .numbers(["needless"], 8);
-    writeln!(
-        page,
-        "\nFAILOVERS, from the failure until a majority knows the next leader; milliseconds; \
-         {age} s ago\n{}",
+    let mut page = format!(
+        "\nFAILOVERS, from the failure until a majority knows the next leader; milliseconds\n{}\n",
         table.heading()
-    )?;
+    );
     for (scenario, samples) in measured {
         let (timeouts, times) = (scenario.timeouts, &samples.elections);
         let cells = [
@@ -100,7 +95,7 @@ pub(super) fn elections(page: &mut String, measured: &[Measured], age: u64) -> f
             samples.split_votes.to_string(),
             samples.needless_elections.to_string(),
         ];
-        writeln!(page, "{}", table.row(&scenario.failure.to_string(), cells))?;
+        page += &(table.row(&scenario.failure.to_string(), cells) + "\n");
     }
-    Ok(())
+    page
 }

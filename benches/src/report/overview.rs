@@ -1,54 +1,105 @@
-//! The overview table that a plain `cargo bench` prints. It compares elections and commits with
-//! their lower bounds, and outages with etcd's.
-//!
-//! Each row is a criterion benchmark that runs in a child process. Criterion's output goes to a
-//! file, so that only the table appears on the screen. If a benchmark fails, its row shows the
-//! reason, and the run exits with an error after printing the rest of the table.
+//! Formats the overview table that a plain `cargo bench` prints.
 
-mod files;
-mod measure;
-mod page;
-mod plot;
-mod rows;
-
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
-use std::process::ExitCode;
 
-pub use files::existing_files;
-pub use page::{Figures, Source, print, reason};
-pub use plot::election_plot;
-pub use rows::{COMMITS, ELECTIONS, Kind, Row, Section};
+use super::failovers::{CONDITIONS, OUTAGE_TITLE, outage_cells, outage_label, outage_table};
+use super::latencies::{Figures, section};
+use super::rows::{COMMITS, ELECTIONS, OUTAGES, Row};
+use crate::failover::scenario::{Samples, Scenario};
+use crate::support::hosts::NO_NAMESPACES;
+use crate::support::load::Load;
+use crate::support::processes::check_signals;
+use crate::support::table::shortened;
 
-use crate::exit_status;
-use crate::failover::etcd;
-use crate::report::targets::{self, CARGO_CRITERION, Target};
-use crate::support::hosts::gain_namespaces;
+/// Measures the rows of the table.
+pub trait Source {
+    /// Measures the client outages in a failover scenario.
+    ///
+    /// # Errors
+    /// Returns the reason if the measurement failed.
+    fn outages(&mut self, scenario: &Scenario) -> Result<Samples, String>;
 
-/// The command-line arguments that the overview table supports. With any other argument, criterion
-/// runs directly instead. Cargo itself always passes `--bench`.
-const TABLE: [&str; 4] = ["--bench", "--quick", "--noplot", "-n"];
+    /// Measures one row of election or commit latency.
+    ///
+    /// # Errors
+    /// Returns the reason if the measurement failed.
+    fn row(&mut self, row: &Row) -> Result<Figures, String>;
 
-/// Measures and prints the overview table. Runs the selected criterion benchmarks directly instead
-/// if the command line has a filter or another criterion argument, or under `cargo criterion`.
-pub fn main(scratch: &Path) -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    // Skip the overview table under cargo-criterion. A benchmark process must connect to that tool,
-    // which accepts only one connection. The table starts a process for each row, so the second row
-    // would hang.
-    if prints_table(&arguments) && std::env::var_os(CARGO_CRITERION).is_none() {
-        gain_namespaces();
-        let mut measure = measure::Measurement::start(scratch, &arguments);
-        let (out, etcd) = (&mut io::stdout().lock(), etcd::find());
-        let failed = print(out, etcd.as_deref(), &mut measure);
-        return exit_status(failed.expect("standard output is open"));
-    }
-    targets::run(&Target::ALL, scratch);
-    ExitCode::SUCCESS
+    /// Returns text that lists the run's output files, plus a warning if the target directory is
+    /// not on a real disk.
+    fn files(&self) -> String;
+
+    /// The load of the machine during all rows so far.
+    fn load(&self) -> Load;
 }
 
-/// Whether these arguments ask for the table.
-pub fn prints_table(arguments: &[String]) -> bool {
-    let known = |argument: &String| TABLE.contains(&argument.as_str());
-    arguments.iter().any(|argument| argument == "--bench") && arguments.iter().all(known)
+/// Measures the overview table, and prints its rows as the results arrive. `etcd` is the path of
+/// the etcd binary, if installed. Returns the number of measurements that failed.
+///
+/// # Errors
+/// If `out` can't be written.
+pub fn print(
+    out: &mut impl Write,
+    etcd: Option<&Path>,
+    source: &mut impl Source,
+) -> io::Result<usize> {
+    writeln!(
+        out,
+        "Measuring Biglock over loopback UDP (one to two minutes). For raft-rs, see benches/peers."
+    )?;
+    let mut rows = section(out, &ELECTIONS, ELECTIONS.rows, |row| source.row(row))?;
+    let failed_outages = outages(out, etcd, source)?;
+    rows.extend(section(out, &COMMITS, COMMITS.rows, |row| source.row(row))?);
+    write!(out, "\n{}", source.files())?;
+    writeln!(
+        out,
+        "More:   docs/benchmarks.md; your own network: `cargo bench --bench situation -- --help`"
+    )?;
+    write!(out, "{}", source.load().note(&rows))?;
+    Ok(ELECTIONS.rows.len() + COMMITS.rows.len() - rows.len() + failed_outages)
+}
+
+/// Measures and prints the outage section. Returns the number of measurements that failed.
+fn outages(
+    out: &mut impl Write,
+    etcd: Option<&Path>,
+    source: &mut impl Source,
+) -> io::Result<usize> {
+    let (table, mut failed) = (outage_table(), 0);
+    writeln!(out, "\n{OUTAGE_TITLE}\n{}", table.heading())?;
+    let mut note = match etcd {
+        Some(_) => {
+            "This is etcd's best case: its client retries through a surviving node every 10 ms."
+        }
+        None => "To compare with etcd, install it: the `etcd` binary is not in the PATH.",
+    }
+    .to_string();
+    for row in &OUTAGES {
+        let label = outage_label(row);
+        let biglock = match source.outages(&row.biglock()) {
+            Ok(samples) => samples,
+            Err(why) => {
+                writeln!(
+                    out,
+                    "{}",
+                    table.note(&label, &format!("not measured: {why}"))
+                )?;
+                // Outages cannot be measured without Unix signals, nor a dead machine without
+                // namespaces. On such a platform, a missing row does not count as a failure.
+                failed += usize::from(check_signals().is_ok() && !why.starts_with(NO_NAMESPACES));
+                continue;
+            }
+        };
+        let scenario = etcd.and_then(|program| row.etcd(program));
+        let etcd = scenario.map_or(Ok(Samples::default()), |etcd| source.outages(&etcd));
+        if let Err(why) = &etcd {
+            failed += 1;
+            note = format!("etcd was not measured: {why}");
+        }
+        let cells = outage_cells(&biglock, &etcd.unwrap_or_default());
+        writeln!(out, "{}", table.row(&label, cells))?;
+    }
+    writeln!(out, "{CONDITIONS}\n{}", shortened(&format!("  {note}")))?;
+    Ok(failed)
 }

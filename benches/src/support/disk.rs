@@ -1,15 +1,13 @@
-//! Measures the latency of one durable write, both to a plain file and through `DiskStorage`, on
-//! the disk that holds Cargo's target directory.
+//! Measures the latency of one durable write, on the disk that holds Cargo's target directory.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use biglock::{Batch, DiskStorage, HardState, NodeId, Outside, Storage, Term};
 use tempfile::TempDir;
 
-use crate::support::stopwatch::{SILENCE, now, pause};
+use crate::support::stopwatch::now;
 
 /// Returns a warning if `dir` is on an in-memory file system such as tmpfs, where fsync timings
 /// are meaningless. Otherwise returns an empty string. The check works only on Linux.
@@ -34,16 +32,6 @@ fn is_in_memory(_: &Path) -> bool {
     false
 }
 
-/// Times two kinds of durable write: a *raw write* to a preallocated plain file, and a write
-/// through `DiskStorage`.
-pub struct Disk {
-    file: RawFile,
-    store: DiskStorage,
-    outside: Outside,
-    term: u64,
-    _dir: TempDir,
-}
-
 /// The size in bytes of each write to the plain file: one disk sector, which is enough to store a
 /// term and a vote.
 const RECORD: usize = 512;
@@ -51,92 +39,39 @@ const RECORD: usize = 512;
 /// all hit the same sector.
 const RECORDS: u64 = 2048;
 
-/// A preallocated file for raw writes.
-struct RawFile {
+/// A preallocated plain file, whose writes are the lower bound for those of a durable node.
+pub(crate) struct Disk {
     file: File,
     writes: u64,
+    _dir: TempDir,
 }
 
-impl RawFile {
-    fn create(path: &Path) -> io::Result<RawFile> {
-        let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
+impl Disk {
+    /// Creates the file in a new directory under `scratch`.
+    pub(crate) fn open(scratch: &Path) -> io::Result<Disk> {
+        let dir = TempDir::new_in(scratch)?;
+        let mut file = File::create_new(dir.path().join("raw"))?;
         // Fill the file in advance, so that the timed writes neither extend it nor allocate blocks.
         // Use many small writes, because later fsyncs are slower if the file was filled by one
         // large write.
         (0..RECORDS).try_for_each(|_| file.write_all(&[0; RECORD]))?;
         file.sync_all()?;
-        Ok(RawFile { file, writes: 0 })
+        Ok(Disk {
+            file,
+            writes: 0,
+            _dir: dir,
+        })
     }
 
-    /// Overwrites the next record and fsyncs it.
-    fn write(&mut self) -> io::Result<()> {
+    /// Returns the time taken to overwrite the next record and fsync it.
+    pub(crate) fn write(&mut self) -> io::Result<Duration> {
+        let begin = now();
         self.writes += 1;
         let record = [self.writes as u8; RECORD];
         let offset = self.writes % RECORDS * RECORD as u64;
         self.file.seek(SeekFrom::Start(offset))?;
         self.file.write_all(&record)?;
-        self.file.sync_data()
-    }
-}
-
-impl Disk {
-    /// Creates the plain file and the `DiskStorage` in a new directory under `scratch`.
-    ///
-    /// # Errors
-    /// If the directory or the file can't be created.
-    ///
-    /// # Panics
-    /// If the storage can't be opened.
-    pub fn open(scratch: &Path) -> io::Result<Disk> {
-        let dir = TempDir::new_in(scratch)?;
-        let file = RawFile::create(&dir.path().join("raw"))?;
-        let mut store =
-            DiskStorage::create(dir.path().join("store"), NodeId(1)).expect("a new storage");
-        let outside = Outside::claim("bench");
-        store.load(&outside).expect("an empty storage");
-        Ok(Disk {
-            file,
-            store,
-            outside,
-            term: 0,
-            _dir: dir,
-        })
-    }
-
-    /// Returns the time taken to overwrite 512 bytes of the plain file and fsync them. Pauses for
-    /// [`SILENCE`] afterwards.
-    ///
-    /// # Errors
-    /// If the disk fails.
-    pub fn raw(&mut self) -> io::Result<Duration> {
-        self.raw_without_pause().inspect(|_| pause(SILENCE))
-    }
-
-    /// Times a write and fsync of the plain file, without pausing afterwards. The lower bound for
-    /// commit latency uses this, because back-to-back commits do not let the disk go idle either.
-    pub(crate) fn raw_without_pause(&mut self) -> io::Result<Duration> {
-        let begin = now();
-        self.file.write()?;
+        self.file.sync_data()?;
         Ok(now().since(begin))
-    }
-
-    /// Returns the time taken to persist a term and a vote through [`DiskStorage`]. Pauses for
-    /// [`SILENCE`] afterwards.
-    ///
-    /// # Panics
-    /// If the disk fails.
-    pub fn store(&mut self) -> Duration {
-        self.term += 1;
-        let batch = Batch::new(HardState {
-            term: Term(self.term),
-            voted_for: Some(NodeId(1)),
-        });
-        let begin = now();
-        self.store
-            .write(&self.outside, batch)
-            .expect("a durable write");
-        let took = now().since(begin);
-        pause(SILENCE);
-        took
     }
 }

@@ -4,8 +4,6 @@
 //! Not every benchmark's name contains its topic. The benchmarks cannot be renamed, because saved
 //! baselines and scripts use the names.
 
-use criterion::Criterion;
-
 /// Criterion's options that take a value. The argument after such an option is not a filter.
 const WITH_VALUE: &str = "-b -c -s --baseline --baseline-lenient --color --colour \
     --confidence-level --format --load-baseline --measurement-time --noise-threshold --nresamples \
@@ -23,17 +21,6 @@ const TOPICS: [(&str, &str, &str); 6] = [
     ("replication", "replication", ""),
     ("replication", "commits", "commit"),
 ];
-
-/// Configures criterion from the command line, with any topic word in the filter expanded to match
-/// the benchmark names of `target`.
-pub(crate) fn configure(criterion: Criterion, target: &str) -> Criterion {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let criterion = criterion.configure_from_args();
-    match translate(&arguments, target) {
-        Some(filter) => criterion.with_filter(filter),
-        None => criterion,
-    }
-}
 
 /// Finds the benchmark filter among the command-line arguments, and rewrites its topic words to
 /// match the benchmark names of `target`. Returns `None` if there is nothing to rewrite.

@@ -1,4 +1,4 @@
-//! Creates nodes: configuration, transport, storage, and an observer of the critical sections.
+//! Creates nodes: configuration, transport and storage.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,44 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use biglock::lock::Observer;
-use biglock::node::NodeState;
-use biglock::{Config, LocalNetwork, MemoryStorage, Node, NodeId, Storage, Transport};
+use biglock::{Config, MemoryStorage, Node, NodeId, Storage, Transport};
 use biglock_doubles::{HookedStorage, open_or_create};
-use biglock_udp::{Keys, UdpConfig, UdpTransport};
+use biglock_udp::{UdpConfig, UdpTransport};
 use serde::{Deserialize, Serialize};
 
 use super::stopwatch::{now, pause};
-
-/// The shared key for authenticated UDP. Its value does not affect performance.
-const KEY: &str = "0123456789abcdef0123456789abcdef";
-
-/// The kind of transport. Its `Display` text appears in benchmark names and result tables.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wire {
-    /// The sender runs the receiver's handler: [`LocalNetwork::direct`].
-    Direct,
-    /// A channel and a receiving thread per node: [`LocalNetwork`].
-    Local,
-    /// UDP on loopback, one socket per node, with the default datagram size.
-    Udp,
-    /// UDP with datagrams of up to 60,000 bytes, which loopback carries without IP fragmentation.
-    WideUdp,
-    /// Like `Udp`, but every datagram is authenticated with a shared key.
-    UdpWithKey,
-}
-
-impl fmt::Display for Wire {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Wire::Direct => "direct",
-            Wire::Local => "threads",
-            Wire::Udp => "UDP",
-            Wire::WideUdp => "UDP 60k",
-            Wire::UdpWithKey => "UDP with key",
-        })
-    }
-}
 
 /// The kind of storage. Its `Display` text appears in benchmark names and result tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,25 +76,6 @@ pub fn wait_for_ready_leader(nodes: &[Node]) -> usize {
     }
 }
 
-/// One transport per node, connected to each other.
-pub fn transports(wire: Wire, nodes: usize) -> Vec<Arc<dyn Transport>> {
-    match wire {
-        Wire::Direct => local(&LocalNetwork::direct(), nodes),
-        Wire::Local => local(&LocalNetwork::new(), nodes),
-        Wire::Udp => udp(nodes, |_| {}),
-        Wire::WideUdp => udp(nodes, |config| config.max_datagram = 60_000),
-        Wire::UdpWithKey => udp(nodes, |config| {
-            config.keys = Some(Keys::new([KEY]).expect("a key"));
-        }),
-    }
-}
-
-fn local(network: &LocalNetwork, nodes: usize) -> Vec<Arc<dyn Transport>> {
-    (1..=nodes as u64)
-        .map(|id| Arc::new(network.transport(id)) as Arc<dyn Transport>)
-        .collect()
-}
-
 /// Creates a node's storage. A durable storage gets its own subdirectory of `dir`.
 pub fn store(store: Store, dir: &Path, node: usize) -> Box<dyn Storage> {
     match store {
@@ -153,21 +102,8 @@ pub fn node_dir(dir: &Path, node: usize) -> PathBuf {
     dir.join(format!("node-{}", node + 1))
 }
 
-/// Starts a node without a state machine, with an observer of its critical sections.
-///
-/// # Panics
-/// If the node does not start.
-pub fn start(
-    config: Config,
-    storage: Box<dyn Storage>,
-    transport: Arc<dyn Transport>,
-    observer: Arc<dyn Observer<NodeState>>,
-) -> Node {
-    let node = Node::start_observed(config, storage, transport, (), Some(observer));
-    node.expect("the node starts")
-}
-
-fn udp(nodes: usize, change: fn(&mut UdpConfig)) -> Vec<Arc<dyn Transport>> {
+/// One UDP transport on loopback per node, connected to each other.
+pub fn transports(nodes: usize) -> Vec<Arc<dyn Transport>> {
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let bind = |node| {
         let mut config = UdpConfig::new(NodeId(node as u64 + 1), CLUSTER, listen);
@@ -175,7 +111,6 @@ fn udp(nodes: usize, change: fn(&mut UdpConfig)) -> Vec<Arc<dyn Transport>> {
         // Turn off the failure detector. The election benchmarks advance manual clocks in jumps, so
         // a probe of the leader's process would become due just as the measured election starts.
         config.check_processes = false;
-        change(&mut config);
         UdpTransport::bind(config).expect("a socket")
     };
     let bound: Vec<UdpTransport> = (0..nodes).map(bind).collect();

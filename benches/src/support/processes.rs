@@ -1,7 +1,7 @@
 //! Runs nodes as child processes. A child is either this benchmark's executable or another program.
 //!
-//! A child gets its configuration as an argument, reads commands from standard input, and writes
-//! reports to standard output. All three are JSON, with one value per line.
+//! A child gets its configuration as an argument, and writes reports to standard output. Both are
+//! JSON, with one value per line.
 
 use std::io::{self, Write as _};
 use std::process::Command;
@@ -72,11 +72,6 @@ pub(crate) fn start<R: DeserializeOwned>(
     started.map_err(|why| why.to_string())
 }
 
-/// Writes a command to the child's standard input. The command is dropped if the child has exited.
-pub(crate) fn order(child: &mut Process, order: &impl Serialize) {
-    let _ = child.write_stdin(&(json(order) + "\n"));
-}
-
 /// Returns the configuration that the parent passed on the command line, or `None` if this process
 /// was not started as a benchmark's child.
 pub(crate) fn description<T: DeserializeOwned>() -> Option<T> {
@@ -87,13 +82,6 @@ pub(crate) fn description<T: DeserializeOwned>() -> Option<T> {
     // report is on a line of its own.
     let _ = writeln!(io::stdout());
     Some(serde_json::from_str(&description).expect("a valid description"))
-}
-
-/// Reads the parent's commands from standard input. The iterator ends when the parent exits for any
-/// reason, because that closes the pipe.
-pub(crate) fn orders<T: DeserializeOwned>() -> impl Iterator<Item = T> {
-    let lines = io::stdin().lines().map_while(Result::ok);
-    lines.map(|line| serde_json::from_str(&line).expect("an order"))
 }
 
 /// Sends a report to the parent of this child.
@@ -110,4 +98,16 @@ fn json(value: &impl Serialize) -> String {
 pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
     let thread = Builder::new().name(name.into()).spawn(run);
     thread.expect("a thread")
+}
+
+/// Extracts the reason for a process's failure from its output: the panic message if there is one,
+/// and otherwise the last line.
+pub fn reason(output: &str) -> Option<&str> {
+    let mut lines = output
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty());
+    let panicked = |line: &str| line.starts_with("thread '") && line.contains("panicked at");
+    let message = lines.clone().skip_while(|line| !panicked(line)).nth(1);
+    message.or_else(|| lines.next_back())
 }

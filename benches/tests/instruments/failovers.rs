@@ -29,7 +29,7 @@ fn child_process() {
 fn replaces_two_leaders(failure: Failure) {
     let mut rounds = Rounds::start(&Scenario::new(failure, 3), scratch()).expect("a cluster");
     for _ in 0..2 {
-        rounds.fail_leader().expect("a failover");
+        assert_eq!(rounds.fail_leader().err(), None, "{failure}");
     }
     let samples = rounds.samples();
     assert_eq!((samples.outages.len(), samples.elections.len()), (2, 2));
@@ -44,25 +44,10 @@ fn replaces_two_leaders(failure: Failure) {
 
 #[test]
 #[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
-fn a_killed_leader_is_replaced_and_returns() {
+fn a_leader_is_replaced_and_returns_after_each_failure_of_its_process() {
     replaces_two_leaders(Failure::Killed);
-}
-
-#[test]
-#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
-fn a_silent_leader_is_replaced_and_returns() {
     replaces_two_leaders(Failure::Silent);
-}
-
-#[test]
-#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
-fn a_terminated_leader_is_replaced_and_returns() {
     replaces_two_leaders(Failure::Terminated);
-}
-
-#[test]
-#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
-fn a_removed_leader_is_replaced_and_returns() {
     replaces_two_leaders(Failure::Removed);
 }
 

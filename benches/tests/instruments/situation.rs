@@ -166,13 +166,17 @@ fn the_table_and_the_json_have_the_same_figures() {
 #[test]
 #[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
 fn a_run_with_a_slow_network_and_disk_reports_its_progress_and_writes_both_files() {
-    let line = "--failure killed --rounds 1 --seconds 0 --round-trip-ms 10 --sync-ms 15";
+    let line = "--failure killed --rounds 1 --seconds 1 --round-trip-ms 10 --sync-ms 15 \
+        --writers 3 --bytes 4000";
     let (dir, mut progress) = (TempDir::new_in(scratch()).expect("a directory"), Vec::new());
     let text = run(&parse(line).expect(line), dir.path(), &mut progress).expect("a run");
-    assert!(
-        text.contains("Suggested: --election-timeout-min-ms="),
-        "{text}"
-    );
+    for part in [
+        "Suggested: --election-timeout-min-ms=",
+        "writers 3, values of 4000 bytes",
+        "in 1 failovers",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
     assert!(String::from_utf8_lossy(&progress).contains("failure 1 of 1"));
 
     let read = |name| fs::read_to_string(dir.path().join(name)).expect(name);
@@ -206,21 +210,5 @@ fn a_run_without_a_leader_still_suggests_longer_timeouts() {
             with_suggestion("no directory".into(), &scenario),
             "no directory"
         );
-    }
-}
-
-#[test]
-#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
-fn a_run_with_a_custom_workload_also_measures_a_failover() {
-    let line =
-        "--failure killed --rounds 1 --seconds 1 --round-trip-ms 10 --writers 3 --bytes 4000";
-    let dir = TempDir::new_in(scratch()).expect("a directory");
-    let text = run(&parse(line).expect(line), dir.path(), &mut Vec::new()).expect("a run");
-    for part in [
-        "writers 3, values of 4000 bytes",
-        "in round trips",
-        "in 1 failovers",
-    ] {
-        assert!(text.contains(part), "{text}");
     }
 }

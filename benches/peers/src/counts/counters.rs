@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs, mem};
 
-use biglock_benches::report::overview::reason;
+use biglock_benches::support::processes::reason;
 use tempfile::TempDir;
 
 use super::job::{Job, MARK, Reading, Report};

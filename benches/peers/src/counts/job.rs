@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use biglock_benches::election::ROUND_TIMEOUT;
 use biglock_benches::election::cluster::{Cluster, Setup};
-use biglock_benches::support::nodes::{Store, Wire};
+use biglock_benches::support::nodes::Store;
 use biglock_benches::support::stopwatch::pause;
 use nix::sys::resource::{UsageWho, getrusage};
 use serde::{Deserialize, Serialize};
@@ -108,7 +108,6 @@ impl Job {
         let setup = |nodes| Setup {
             nodes,
             pre_vote: true,
-            wire: Wire::Udp,
             store: Store::Memory,
         };
         match (self.workload, self.library) {

@@ -5,8 +5,6 @@
 
 mod disk;
 pub mod elections;
-pub mod protocol_only;
-pub mod threads;
 pub mod udp;
 
 use raft::eraftpb::{ConfState, Entry, Message, MessageType};

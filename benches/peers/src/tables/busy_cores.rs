@@ -1,18 +1,19 @@
 //! Compares Biglock with raft-rs while one busy thread per core competes for the CPUs.
 //!
 //! The results vary widely between clusters, so each row measures several fresh clusters and prints
-//! the lowest and highest result. Only UDP is measured. Over channels, the raft-rs threads would
-//! yield the CPU to a busy thread, and lose a whole time slice on each commit.
+//! the lowest and highest result.
 
 use std::path::Path;
 use std::thread::available_parallelism;
 
+use biglock_benches::election::cluster::Setup;
 use biglock_benches::sample_count;
 use biglock_benches::support::load::occupy_processors;
+use biglock_benches::support::nodes::Store;
 use biglock_benches::support::statistics::{Turns, percent_above};
 use biglock_benches::support::table::{Table, range};
 
-use super::{ELECTIONS, UDP, commit_rates, note_lost_samples, or_note};
+use super::{ELECTIONS, WIDE_UDP, commit_rates, note_lost_samples, or_note};
 use crate::election_times::latencies;
 
 /// The number of clusters of each library in a row.
@@ -43,9 +44,8 @@ pub(super) fn compare(scratch: &Path, failed: &mut usize) {
 fn commits(table: &Table, clusters: usize) {
     println!("\nCOMMITS over UDP, 3 nodes in memory, max_datagram 60,000; per second, medians");
     println!("{}", table.heading());
-    let (_, peer, biglock) = UDP;
     for in_flight in [1, 64] {
-        let measure = |_| commit_rates(peer, biglock, in_flight, sample_count(TURNS));
+        let measure = |_| commit_rates(WIDE_UDP, in_flight, sample_count(TURNS));
         let rates: Vec<Turns> = (0..clusters).map(measure).collect();
         let label = format!("{in_flight} in flight");
         println!("{}", table.row(&label, range_cells(&rates, 1.0)));
@@ -56,8 +56,13 @@ fn elections(table: &Table, clusters: usize, scratch: &Path, failed: &mut usize)
     let count = sample_count(ELECTIONS);
     println!("\nELECTIONS of 3 nodes in memory, {count} per cluster; microseconds");
     println!("{}", table.heading());
+    let setup = Setup {
+        nodes: 3,
+        pre_vote: true,
+        store: Store::Memory,
+    };
     let runs: Result<Vec<_>, _> = (0..clusters)
-        .map(|_| latencies(3, count, scratch))
+        .map(|_| latencies(setup, count, scratch))
         .collect();
     let Some(runs) = or_note(runs, table, "median", failed) else {
         return;

@@ -1,8 +1,0 @@
-//! Measures election latency, from the moment the election timeout fires (a) until the candidate is
-//! leader, and (b) until a majority knows the new leader.
-
-use biglock_benches::report::targets::{self, Target};
-
-fn main() {
-    targets::run(&[Target::Elections], env!("CARGO_TARGET_TMPDIR").as_ref());
-}

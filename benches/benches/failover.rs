@@ -1,8 +1,0 @@
-//! Measures failover time, from the moment the leader stops sending until a majority knows the new
-//! leader.
-
-use biglock_benches::report::targets::{self, Target};
-
-fn main() {
-    targets::run(&[Target::Failover], env!("CARGO_TARGET_TMPDIR").as_ref());
-}
