@@ -15,17 +15,9 @@ const LAST_SEED: u64 = 1000;
 /// The last seed that runs by default.
 const ORDINARY_SEEDS: u64 = 100;
 
-/// The lab tests that run a large table of cases for each seed, by the start of their names. One
-/// seed of these takes far longer than one of all other tests together, so they run only with the
-/// first seed of each range.
-const LARGE_TABLES: [&str; 6] = [
-    "giving_way::every_combination",
-    "missed_members::",
-    "slow_candidate::",
-    "slow_leader::",
-    "swarm::goals_are_reached",
-    "timeout_ranges::",
-];
+/// The lab tests that simulate gigabytes or hundreds of clusters for each seed, by the start of
+/// their names. They run only with the first seed of each range.
+const LARGE_TABLES: [&str; 2] = ["slow_leader::", "swarm::goals_are_reached"];
 
 fn main() -> io::Result<()> {
     let args = Arguments::from_args();

@@ -13,7 +13,6 @@ use super::{LinkFaults, Network, Sim};
 pub(super) struct Known {
     cut: BTreeSet<(NodeId, NodeId)>,
     weather: LinkFaults,
-    loses_acks: bool,
 }
 
 impl Known {
@@ -21,7 +20,6 @@ impl Known {
         Known {
             cut: network.cut.clone(),
             weather: network.weather.clone(),
-            loses_acks: network.loses_acks,
         }
     }
 }
@@ -66,13 +64,6 @@ impl Sim {
         }
         if network.weather != self.known.weather {
             changes.push(weather(&network.weather).into());
-        }
-        if network.loses_acks != self.known.loses_acks {
-            changes.push(if network.loses_acks {
-                "the network loses replies to AppendEntries".into()
-            } else {
-                "replies to AppendEntries arrive again".into()
-            });
         }
         if !changes.is_empty() {
             self.known = Known::of(network);
@@ -140,36 +131,4 @@ fn groups(ids: &[NodeId], cut: &BTreeSet<(NodeId, NodeId)>) -> Option<Vec<Vec<No
         others.all(|&b| cut.contains(&(a, b)) == (group(a) != group(b)))
     };
     ids.iter().all(fits).then_some(groups)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_state_of_the_links_is_described() {
-        let ids: Vec<NodeId> = (1..=4).map(NodeId).collect();
-        let text = |cut: &[(u64, u64)]| {
-            let cut = cut.iter().map(|&(a, b)| (NodeId(a), NodeId(b)));
-            links(&ids, &cut.collect())
-        };
-        assert_eq!(text(&[]), "all servers are connected");
-        let both = [
-            (1, 2),
-            (2, 1),
-            (1, 4),
-            (4, 1),
-            (3, 2),
-            (2, 3),
-            (3, 4),
-            (4, 3),
-        ];
-        assert_eq!(text(&both), "partition: 1, 3 | 2, 4");
-        // The link from 1 to 2 now works, so this is not a clean partition.
-        assert_eq!(
-            text(&both[1..]),
-            "links cut: 1 to 4, 2 to 1, 2 to 3, 3 to 2, 3 to 4, 4 to 1 and 1 more"
-        );
-        assert_eq!(text(&[(2, 1)]), "links cut: 2 to 1");
-    }
 }

@@ -17,12 +17,6 @@ pub(crate) fn chosen_seeds(default: RangeInclusive<u64>) -> RangeInclusive<u64> 
     })
 }
 
-/// Whether the environment overrides the default seeds.
-#[cfg(feature = "lab")]
-pub(crate) fn are_seeds_chosen() -> bool {
-    env::var("BIGLOCK_SEED").is_ok() || env::var("BIGLOCK_SEEDS").is_ok()
-}
-
 /// Parses a range such as `101-200`, or a count such as `100`, which means seeds 1 to 100.
 fn parse(text: &str) -> Option<RangeInclusive<u64>> {
     let Some((first, last)) = text.split_once('-') else {
@@ -30,18 +24,4 @@ fn parse(text: &str) -> Option<RangeInclusive<u64>> {
     };
     let seeds = first.parse().ok()?..=last.parse().ok()?;
     (!seeds.is_empty()).then_some(seeds)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn seeds_parse_as_a_range_or_a_count() {
-        assert_eq!(parse("100"), Some(1..=100));
-        assert_eq!(parse("101-200"), Some(101..=200));
-        for wrong in ["", "-", "1-", "-3", "a", "9-8"] {
-            assert_eq!(parse(wrong), None, "{wrong}");
-        }
-    }
 }

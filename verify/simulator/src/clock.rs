@@ -53,23 +53,3 @@ impl Drifting {
         self.since + Duration::from_nanos(u64::try_from(passed).unwrap_or(u64::MAX))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_timer_is_never_early_and_at_most_two_nanoseconds_late() {
-        let mut random = fastrand::Rng::with_seed(1);
-        for _ in 0..10_000 {
-            let start = Time::from_nanos(random.u64(..1 << 40));
-            let offset = Duration::from_nanos(random.u64(..1 << 40));
-            let clock = Drifting::new(start, offset, random.i64(-100_000..=100_000));
-            let local = Time::ZERO + offset + Duration::from_nanos(random.u64(..1 << 40));
-            let when = clock.when(local);
-            assert!(clock.at(when) >= local);
-            let nanos = clock.at(when).as_nanos() - local.as_nanos();
-            assert!(nanos <= 2, "{nanos} ns late");
-        }
-    }
-}

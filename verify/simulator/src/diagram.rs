@@ -285,6 +285,3 @@ fn refusal(why: Refusal) -> &'static str {
         _ => "other reason",
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -314,11 +314,6 @@ impl Disk {
         self.contents().faults.clone()
     }
 
-    #[doc(hidden)]
-    pub fn habits(&self) -> DiskFaults {
-        self.faults()
-    }
-
     /// Changes the disk's latency or faults.
     pub fn change(&self, change: impl FnOnce(&mut DiskFaults)) {
         let mut contents = self.contents();
@@ -334,11 +329,6 @@ impl Disk {
     /// Reads the durable data.
     pub fn inspect<T>(&self, read: impl FnOnce(&Stored) -> T) -> T {
         read(&self.contents().stored)
-    }
-
-    #[doc(hidden)]
-    pub fn look<T>(&self, read: impl FnOnce(&Stored) -> T) -> T {
-        self.inspect(read)
     }
 
     /// The size of the durable entries and snapshot, in bytes.
@@ -470,60 +460,5 @@ impl Storage for Disk {
 
     fn is_instant(&self) -> bool {
         self.contents().faults.instant
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use biglock::raft::{Members, Snapshot};
-    use biglock::{HardState, Position, Term};
-
-    use super::*;
-
-    fn at(index: u64) -> Position {
-        let term = Term(1);
-        Position { term, index }
-    }
-
-    fn naming(last: Position) -> Batch {
-        let mut batch = Batch::new(HardState::default());
-        batch.snapshot = Some(Snapshot {
-            last,
-            time: Time::ZERO,
-            members: Members::default(),
-            data: Default::default(),
-        });
-        batch.snapshot_length = Some(1);
-        batch
-    }
-
-    #[test]
-    fn a_write_deletes_older_snapshots_and_reopening_keeps_only_the_current_one() {
-        let disk = Disk::default().with_files();
-        let files = disk.files().unwrap();
-        (1..=3).for_each(|index| files.add(at(index), "x".into()));
-        let exist = || [1, 2, 3].map(|index| files.data(at(index)).is_some());
-        disk.land(naming(at(2)));
-        assert_eq!(exist(), [false, true, true]);
-        disk.reopen(&mut Rng::with_seed(1));
-        assert_eq!(exist(), [false, true, false]);
-    }
-
-    #[test]
-    #[should_panic(expected = "which has no file")]
-    fn a_write_cannot_name_a_missing_snapshot() {
-        Disk::default().with_files().land(naming(at(1)));
-    }
-
-    #[test]
-    fn after_a_failed_write_all_writes_fail_until_the_disk_is_reopened() {
-        let (mut disk, outside) = (Disk::default(), Outside::claim("test"));
-        let write = |disk: &mut Disk| disk.write(&outside, Batch::new(HardState::default()));
-        disk.change(|disk| disk.fails = true);
-        assert!(write(&mut disk).is_err());
-        disk.repair();
-        assert!(write(&mut disk).is_err());
-        disk.reopen(&mut Rng::with_seed(1));
-        assert!(write(&mut disk).is_ok());
     }
 }

@@ -58,10 +58,9 @@
 //! Go.
 
 mod diagram;
-pub(super) mod model;
+#[doc(hidden)]
+pub mod model;
 mod search;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -264,7 +263,7 @@ pub fn check_within(history: &History, states: u64) -> Result<(), Violation> {
     }
     for (key, records) in keys {
         let (why, shown, culprit) = match verdict(&records, states) {
-            Verdict::Linearizable { .. } => continue,
+            Verdict::Linearizable => continue,
             Verdict::NoOrder => {
                 let (shown, culprit) = shrink(&records, states);
                 (Why::NoOrder, shown, culprit)

@@ -477,9 +477,12 @@ impl Machine {
         context
             .recording
             .section(context.now, &mut node.events, &node.shared);
-        // Call `check_invariants` explicitly, because `check` omits it in a release build.
-        let checked = node.shared.check(&before);
-        if let Err(why) = checked.and_then(|()| node.shared.raft.check_invariants()) {
+        let mut checked = node.shared.check(&before);
+        // In a release build, `check` omits the protocol's invariants.
+        if !biglock::lock::sync::CHECKED {
+            checked = checked.and_then(|()| node.shared.raft.check_invariants());
+        }
+        if let Err(why) = checked {
             panic!("{}: {why}", self.id);
         }
         let after = node.shared.digest();

@@ -123,8 +123,6 @@ pub struct Network {
     pub narrow: BTreeMap<(NodeId, NodeId), NarrowLink>,
     /// The behaviour of links between clients and nodes.
     pub to_clients: LinkFaults,
-    /// If true, every reply to an AppendEntries is dropped. Other messages are not affected.
-    pub loses_acks: bool,
     /// The links that are cut, as `(from, to)`.
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
     /// The latest arrival time so far on each link that preserves order. A new message must not
@@ -141,7 +139,6 @@ impl Network {
             weather,
             local_weather: BTreeMap::new(),
             narrow: BTreeMap::new(),
-            loses_acks: false,
             cut: BTreeSet::new(),
             latest: BTreeMap::new(),
             traffic: Traffic::default(),
@@ -183,9 +180,8 @@ impl Network {
         let snapshot = matches!(body, Body::InstallSnapshot { .. });
         self.traffic.snapshots += u64::from(snapshot);
         self.traffic.bytes += size(body) as u64;
-        let ack = matches!(body, Body::AppendReply { .. });
         let link = (message.from, message.to);
-        if self.loses_acks && ack || self.cut.contains(&link) {
+        if self.cut.contains(&link) {
             return Vec::new();
         }
         let narrow = self.narrow.get_mut(&link);

@@ -6,8 +6,6 @@ mod cluster;
 mod instance;
 mod outcome;
 mod rollout;
-#[cfg(test)]
-mod tests;
 mod timers;
 
 use std::fmt;
@@ -291,7 +289,8 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
     /// Runs all seeds, and then replays the first seed's log to detect a dependence on the wall
     /// clock. `wait` gets the wall-clock time at which the first seed finished, and must return
     /// only once the state machine would read a later time.
-    fn run_seeds(
+    #[doc(hidden)]
+    pub fn run_seeds(
         &self,
         mut seeds: RangeInclusive<u64>,
         wait: impl FnOnce(Duration),

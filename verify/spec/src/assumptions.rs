@@ -124,11 +124,6 @@ impl Cluster {
         self.untraced_nodes = true;
     }
 
-    #[doc(hidden)]
-    pub fn has_strangers(&mut self) {
-        self.assume_untraced_nodes();
-    }
-
     /// Whether the check may assume that node `id` took unrecorded steps in `term`.
     pub(super) fn may_assume(&self, id: NodeId, term: Term) -> bool {
         let silent = self.silent.get(&id).is_some_and(|gaps| within(gaps, term));

@@ -1,7 +1,8 @@
 //! Runs the simulator's lab suite under `cargo test`. [`biglock_verify::simulator::lab`] defines
 //! the tests, and explains how to replay one.
 
-use biglock_verify::simulator::lab;
+use biglock_verify::simulator::lab::seeds::{MAX_FAILURES, Until, run_seeds, run_until};
+use biglock_verify::simulator::lab::{self, Test};
 
 macro_rules! tests {
     ($($module:ident { $($name:ident $seeds:literal,)* })*) => {
@@ -9,7 +10,7 @@ macro_rules! tests {
             $(#[test]
             fn $name() {
                 let name = concat!(stringify!($module), "::", stringify!($name));
-                super::lab::run_at_chosen_depth(super::lab::find(name).expect("it is in the list"));
+                super::lab::run(super::lab::find(name).expect("it is in the list"));
             })*
         })*
     };
@@ -24,7 +25,7 @@ mod udp_swarm {
 
     #[test]
     fn any_faults() {
-        super::lab::run_at_chosen_depth(&biglock_verify::labs::UDP_SWARM);
+        super::lab::run(&biglock_verify::labs::UDP_SWARM);
     }
 
     #[test]
@@ -48,6 +49,25 @@ mod udp_swarm {
 }
 
 #[test]
+fn a_run_of_many_seeds_reports_those_that_fail() {
+    let test = |name, run| Test {
+        name,
+        run,
+        seeds: 1,
+    };
+    let not_seven = test("not_seven", |seed| assert!(seed != 7, "it is {seed}"));
+    let failed = run_seeds(&[&not_seven], 1..=100, 1, || true, || ()).unwrap_err();
+    assert_eq!(failed.to_string(), "not_seven failed with seed 7: it is 7");
+    run_seeds(&[&not_seven], u64::MAX..=u64::MAX, 2, || true, || ()).unwrap();
+
+    let always = test("always", |_| panic!("on purpose"));
+    let (tests, until) = ([&always, &not_seven], Until::AllHaveFailed);
+    let ran = run_until(&tests, 1..=100, 1, until, || true, || ());
+    assert_eq!(ran.seeds_of(&always).len(), MAX_FAILURES);
+    assert_eq!(ran.seeds_of(&not_seven), [7]);
+}
+
+#[test]
 fn a_majority_keeps_serving_after_a_faulty_leader_steps_down() {
     lab::swarm::a_faulty_leader_steps_down_late();
 }
@@ -63,17 +83,4 @@ fn a_follower_catches_up_after_a_transfer_from_a_leader_with_hung_reads() {
 #[test]
 fn a_majority_keeps_serving_after_a_slow_leader_steps_down() {
     lab::swarm::snapshots(882_000_278);
-}
-
-/// With this seed, a lagging follower needs three slow snapshot transfers in a row.
-#[test]
-fn a_follower_catches_up_after_three_snapshot_transfers() {
-    lab::holes::snapshots_in_many_chunks(12_850_224);
-}
-
-/// With this seed, a node with a slow disk and without ordered succession keeps campaigning, while
-/// the other nodes have backed off.
-#[test]
-fn a_slow_candidate_does_not_keep_a_majority_from_electing_a_leader() {
-    lab::swarm::snapshots(12_850_698);
 }

@@ -7,7 +7,7 @@ use biglock::raft::{Payload, Settings};
 use biglock::{NodeId, Position, Term};
 use bytes::Bytes;
 
-use crate::{DiskFaults, LinkFaults, Sim, Ticket};
+use crate::{LinkFaults, Sim, Ticket};
 
 /// The "Raft election timeout" of the labs: a leader must exist within a second.
 pub const BUDGET: Duration = Duration::from_secs(1);
@@ -41,13 +41,6 @@ impl Cluster {
     /// Creates a cluster on a reliable network, and applies `change` to each node's settings.
     pub fn with(seed: u64, nodes: u64, change: impl Fn(&mut Settings)) -> Cluster {
         Cluster::of(Sim::with(seed, nodes, change))
-    }
-
-    /// Creates a cluster on a reliable network, with the given disk latency and faults.
-    pub fn on_disks(seed: u64, nodes: u64, disks: DiskFaults) -> Cluster {
-        let mut sim = Sim::of_machines(seed, nodes, disks, |_| {});
-        sim.start_all();
-        Cluster::of(sim)
     }
 
     /// A cluster from an existing simulation.
@@ -176,6 +169,27 @@ impl Cluster {
     pub fn check_no_leader(&self) {
         let leader = self.leader();
         assert!(leader.is_none(), "{leader:?} leads without a quorum");
+    }
+
+    /// Makes this node the leader.
+    pub(super) fn lead(&mut self, id: NodeId) {
+        for _ in 0..20 {
+            let leader = self.check_one_leader();
+            if leader == id {
+                return;
+            }
+            // If the leader refuses the transfer, the loop retries it.
+            let _ = self.sim.transfer(leader, id);
+        }
+        panic!("{id} never leads");
+    }
+
+    /// Makes the leader take a snapshot and compact its log.
+    pub(super) fn compact(&mut self, leader: NodeId) {
+        // Wait first, because the leader retains entries for followers that have replied recently.
+        self.sleep(self.sim.machines[&leader].settings.write_timeout() + BUDGET);
+        self.sim.snapshot(leader).expect("it runs");
+        self.sleep(BUDGET);
     }
 
     // ---- commands

@@ -1,7 +1,6 @@
 //! Captures a simulated test's failure: the panic message and the last events of each server.
 
 use std::any::Any;
-
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use biglock_spec::panics;
@@ -82,62 +81,5 @@ impl Failure {
         Some(format!(
             "The end of {name} with seed {seed}.\n\"<\" marks a received message.\n\n{diagram}"
         ))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::lab::cluster::{BUDGET, Cluster};
-
-    const FAILS: Test = Test {
-        name: "fails",
-        run: |seed| {
-            let mut cluster = Cluster::new(seed, 3);
-            let first = cluster.check_one_leader();
-            cluster.disconnect(first);
-            cluster.check_one_leader();
-            cluster.connect(first);
-            cluster.sleep(BUDGET);
-            assert_eq!(cluster.leader(), Some(first), "on purpose");
-        },
-        seeds: 1,
-    };
-
-    #[test]
-    fn the_diagram_has_the_cause_and_the_message_once_and_no_set_up() {
-        let run = |seed| {
-            let mut cluster = Cluster::new(seed, 3);
-            cluster
-                .sim
-                .run_until(BUDGET, |sim| sim.traffic().messages > 0);
-            let first = cluster.ids()[0];
-            cluster.sim.call(first, |_, _| panic!("on purpose"));
-        };
-        let failure = attempt(&Test { run, ..FAILS }, 1).unwrap_err();
-        let diagram = failure.diagram().expect("the test had servers");
-        assert_eq!(diagram.matches("on purpose").count(), 1, "{diagram}");
-        assert!(diagram.contains("cause: server 1 gets a call"), "{diagram}");
-        assert!(!diagram.contains("starts"), "{diagram}");
-    }
-
-    #[test]
-    fn the_diagram_has_the_actions_of_the_test_and_what_followed() {
-        let failure = attempt(&FAILS, 1).unwrap_err();
-        let diagram = failure.diagram().expect("the test had servers");
-        let mut rest = diagram.as_str();
-        for part in [
-            "disconnected ===",
-            "CANDIDATE",
-            "LEADER",
-            "rejoins ===",
-            "FOLLOWER, was leader",
-            "at the end ===",
-            "FAILED: assertion `left == right` failed: on purpose",
-        ] {
-            let at = rest.find(part);
-            rest =
-                &rest[at.unwrap_or_else(|| panic!("no {part:?} here:\n{rest}\nof\n{diagram}"))..];
-        }
     }
 }

@@ -1,5 +1,6 @@
 //! Labs 3 and 4: a fault-tolerant key-value service with client sessions. In every test, the
-//! results of the clients must be linearizable.
+//! results of the clients must be linearizable. The course has further tests, with subsets of the
+//! conditions that the last test here combines.
 
 use std::time::Duration;
 
@@ -202,11 +203,6 @@ pub fn speed(seed: u64) {
     cluster.finish();
 }
 
-/// Five clients.
-pub fn concurrent(seed: u64) {
-    run(seed, 5, &[]);
-}
-
 /// Five clients, unreliable network.
 pub fn unreliable(seed: u64) {
     run(seed, 5, &[Unreliable]);
@@ -246,120 +242,9 @@ pub fn one_partition(seed: u64) {
     cluster.finish();
 }
 
-/// Changing partitions, with one client.
-pub fn many_partitions_one_client(seed: u64) {
-    run(seed, 1, &[Partitions]);
-}
-
-/// Changing partitions, with five clients.
-pub fn many_partitions_many_clients(seed: u64) {
-    run(seed, 5, &[Partitions]);
-}
-
-/// All servers restart after each round, with one client.
-pub fn persist_one_client(seed: u64) {
-    run(seed, 1, &[Restarts]);
-}
-
-/// All servers restart after each round, with five clients.
-pub fn persist_concurrent(seed: u64) {
-    run(seed, 5, &[Restarts]);
-}
-
-/// Restarts on an unreliable network, with five clients.
-pub fn persist_concurrent_unreliable(seed: u64) {
-    run(seed, 5, &[Unreliable, Restarts]);
-}
-
-/// Restarts and partitions.
-pub fn persist_partition(seed: u64) {
-    run(seed, 5, &[Restarts, Partitions]);
-}
-
-/// Restarts and partitions on an unreliable network.
-pub fn persist_partition_unreliable(seed: u64) {
-    run(seed, 5, &[Unreliable, Restarts, Partitions]);
-}
-
-/// Restarts and partitions on an unreliable network, with 7 servers and 15 clients that share keys.
-pub fn persist_partition_unreliable_linearizable(seed: u64) {
-    run(seed, 15, &[Unreliable, Restarts, Partitions, SharedKeys]);
-}
-
-/// A server that was disconnected catches up from a snapshot, and then serves reads.
-pub fn snapshot_rpc(seed: u64) {
-    let mut cluster = Cluster::with(seed, 3, |settings| {
-        settings.snapshot_every = EVERY;
-        settings.keep_entries = 3;
-    });
-    let leader = cluster.check_one_leader();
-    let (near, far) = (cluster.after(leader, 1), cluster.after(leader, 2));
-    cluster.disconnect(far);
-    let first = cluster.sim.add_client(Plan::new(|_, number| {
-        (number < 100).then(|| Command::put(format!("{}", number % 7), format!("{number}")))
-    }));
-    let done = |sim: &Sim| sim.operations(first) == 100;
-    assert!(cluster.sim.run_until(10 * BUDGET, done));
-    // Swap the followers, so that the leader needs the lagging server for its majority.
-    cluster.connect(far);
-    cluster.disconnect(near);
-    let mut reader = Plan::new(|_, number| (number < 7).then(|| Command::get(format!("{number}"))));
-    reader.nodes = vec![far];
-    reader.reads_off_log = 1.0;
-    let reader = cluster.sim.add_client(reader);
-    let done = |sim: &Sim| sim.operations(reader) == 7;
-    assert!(cluster.sim.run_until(10 * BUDGET, done));
-    assert!(cluster.sim.traffic().snapshots > 0);
-    check(&mut cluster.sim);
-    cluster.finish();
-}
-
-/// Many operations on a single key must leave little data on the disks, because logs are compacted.
-pub fn snapshot_size(seed: u64) {
-    let mut cluster = Cluster::with(seed, 3, |settings| {
-        settings.snapshot_every = EVERY;
-        settings.keep_entries = 3;
-    });
-    let client = cluster.sim.add_client(Plan::new(|_, number| {
-        (number < 400).then(|| match number % 2 {
-            0 => Command::put("key", format!("{number}")),
-            _ => Command::get("key"),
-        })
-    }));
-    let done = |sim: &Sim| sim.operations(client) == 400;
-    assert!(cluster.sim.run_until(20 * BUDGET, done));
-    cluster.sleep(BUDGET);
-    for id in cluster.ids() {
-        let bytes = cluster.sim.disk(id).bytes();
-        assert!(bytes < 8 * EVERY, "{id} has {bytes} bytes on its disk");
-    }
-    check(&mut cluster.sim);
-    cluster.finish();
-}
-
 /// Restarts from snapshots, one client.
 pub fn snapshot_recover(seed: u64) {
     run(seed, 1, &[Restarts, Snapshots]);
-}
-
-/// Restarts from snapshots, with twenty clients.
-pub fn snapshot_recover_many_clients(seed: u64) {
-    run(seed, 20, &[Restarts, Snapshots]);
-}
-
-/// Snapshots in the unreliable network.
-pub fn snapshot_unreliable(seed: u64) {
-    run(seed, 5, &[Unreliable, Snapshots]);
-}
-
-/// Snapshots and restarts on an unreliable network.
-pub fn snapshot_unreliable_recover(seed: u64) {
-    run(seed, 5, &[Unreliable, Restarts, Snapshots]);
-}
-
-/// Snapshots, restarts and partitions on an unreliable network.
-pub fn snapshot_unreliable_recover_concurrent_partition(seed: u64) {
-    run(seed, 5, &[Unreliable, Restarts, Partitions, Snapshots]);
 }
 
 /// Snapshots, restarts and partitions on an unreliable network, with 7 servers and 15 clients that

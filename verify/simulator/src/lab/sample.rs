@@ -26,11 +26,6 @@ const SEEDS: &[(&str, u64)] = &[
     ("swarm::goals_are_reached", 0),
     ("kv::", 0),
     ("lab_2c::", 0),
-    // Skipped, because each simulates hundreds of clusters. `cargo test` runs them instead.
-    ("giving_way::every_combination", 0),
-    ("missed_members::", 0),
-    ("slow_candidate::", 0),
-    ("timeout_ranges::", 0),
     // Skipped, because each simulates gigabytes of writes. `cargo test` runs them instead.
     ("slow_leader::", 0),
 ];

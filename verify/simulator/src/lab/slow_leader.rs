@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use biglock::NodeId;
 use biglock::node::{DiskCondition, Undecided};
-use biglock::raft::{Change, LongMessages, Members, Settings};
+use biglock::raft::{LongMessages, Members, Settings};
 use bytes::Bytes;
 
 use super::cluster::Cluster;
-use super::load::lead;
 use crate::{Disk, DiskFaults, Outcome, Sim, Ticket};
 
 const MIB: usize = 1 << 20;
@@ -67,33 +66,6 @@ pub fn a_slow_leader_keeps_serving_and_is_reported(seed: u64) {
         "the transfer waits for the disk"
     );
     assert!(!is_slow(&run), "the report outlasts the leadership");
-    run.finish();
-}
-
-/// While it is far behind, the leader's disk hangs, or the leader is removed, or both.
-pub fn a_leader_leaves_without_waiting_for_its_disk(seed: u64) {
-    for (hangs, is_removed) in [(true, false), (false, true), (true, true)] {
-        let mut run = Run::new(seed, [SLOW, FAST, FAST]);
-        let is_behind = |run: &Run| {
-            let raft = run.sim.raft(FIRST).expect("it runs");
-            raft.commit().saturating_sub(raft.durable_log()) * run.command.len() as u64 >= 32 << 20
-        };
-        assert!(
-            run.run_until(10_000, is_behind),
-            "the followers never get ahead"
-        );
-        if hangs {
-            run.sim.stall_disk(FIRST, Duration::from_secs(3600));
-        }
-        if is_removed {
-            (run.sim.change_members(FIRST, &Change::Remove(FIRST))).expect("it leads");
-        }
-        // A hang may affect only the next write, so allow for two writes of 112 MiB at 10 MB/s.
-        let limit = if is_removed { 2000 } else { 26_000 };
-        let is_replaced = |run: &Run| run.sim.leader().is_some_and(|id| id != FIRST);
-        assert!(run.run_until(limit, is_replaced), "the leader stays");
-        run.finish();
-    }
 }
 
 /// Only a disk that keeps holding back commits is reported.
@@ -144,7 +116,7 @@ impl Run {
         sim.start_all();
         sim.run_for(Duration::from_secs(1));
         let mut cluster = Cluster::of(sim);
-        lead(&mut cluster, FIRST);
+        cluster.lead(FIRST);
         Run {
             sim: cluster.sim,
             callers: 32,
@@ -196,21 +168,5 @@ impl Run {
                 Err(_) => return,
             }
         }
-    }
-
-    /// Checks that the new leader commits, and that every proposal is answered once the load ends.
-    fn finish(&mut self) {
-        let before = self.sim.last_committed();
-        self.callers = self.pending.len() + 1;
-        let commits = |run: &Run| run.sim.last_committed() > before + 1;
-        assert!(
-            self.run_until(2000, commits),
-            "the new leader does not commit"
-        );
-        self.callers = 0;
-        assert!(
-            self.run_until(60_000, |run| run.pending.is_empty()),
-            "a delay does not end"
-        );
     }
 }

@@ -21,7 +21,7 @@ const DETOURS: u64 = 5_000;
 ///
 /// # Panics
 /// If an operation has no reply.
-pub(crate) fn check<C, R, S: Clone + PartialEq>(
+pub fn check<C, R, S: Clone + PartialEq>(
     history: &HistoryOf<C, R>,
     initial: &S,
     step: impl Fn(&mut S, &C, &R) -> bool,
@@ -68,7 +68,7 @@ pub(crate) fn check<C, R, S: Clone + PartialEq>(
     let bound = records.len() as u64 + DETOURS;
     let enabled = |state: &mut State<usize>| state.enabled(&records, period);
     let why = match depth_first(&invoked, 0, bound, enabled, next) {
-        Verdict::Linearizable { .. } => return Ok(()),
+        Verdict::Linearizable => return Ok(()),
         Verdict::NoOrder => "no other order of the operations fits".into(),
         Verdict::Exhausted { .. } => format!("a search of {bound} states found no other order"),
     };
@@ -85,42 +85,5 @@ fn reply<C, R>(record: &Record<C, R>) -> &R {
     match &record.outcome {
         Outcome::Completed(_, reply) => reply,
         _ => panic!("an operation of client {} has no reply", record.client),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use biglock::Time;
-
-    use super::*;
-
-    /// Checks a history in which two clients each take a ticket from a counter, and receive
-    /// `numbers`. Client 0 comes first in the log. `overlap` makes the two calls concurrent.
-    fn tickets(overlap: bool, numbers: [u64; 2]) -> Result<(), String> {
-        let (mut history, at) = (HistoryOf::new(), Time::ZERO);
-        let first = history.invoke(at, 0, 0);
-        let early = overlap.then(|| history.invoke(at, 1, 1));
-        history.complete(at, first, numbers[0]);
-        let second = early.unwrap_or_else(|| history.invoke(at, 1, 1));
-        history.complete(at, second, numbers[1]);
-        let step = |taken: &mut u64, _: &u64, number: &u64| {
-            *taken += 1;
-            taken == number
-        };
-        let show = |_: &u64, number: &u64| format!("ticket {number}");
-        check(&history, &0, step, |client| *client, show)
-    }
-
-    #[test]
-    fn only_operations_that_overlap_may_change_places() {
-        assert_eq!(tickets(false, [1, 2]), Ok(()));
-        assert_eq!(tickets(true, [2, 1]), Ok(()));
-        let why = tickets(false, [2, 1]).unwrap_err();
-        assert!(
-            why.contains("no other order of the operations fits"),
-            "{why}"
-        );
-        assert!(why.contains("ticket 2  <-"), "{why}");
-        assert!(tickets(true, [1, 1]).is_err());
     }
 }

@@ -18,10 +18,8 @@ pub(super) struct Operation<'a> {
 /// The result of a search.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// A valid order was found after visiting `states` states.
-    Linearizable {
-        states: u64,
-    },
+    /// A valid order was found.
+    Linearizable,
     NoOrder,
     /// The search reached its state limit. `furthest` tells how far it got: the position in the
     /// history at which the first operation that it could not get past was invoked.
@@ -419,8 +417,7 @@ pub(super) fn depth_first<V: Ord, Rank: Ord + Copy>(
     while let Some(mut state) = stack.pop() {
         let enabled = enabled(&mut state);
         if state.first == invoked.len() {
-            let states = visited.len() as u64;
-            return Verdict::Linearizable { states };
+            return Verdict::Linearizable;
         }
         if visited.contains(&state) {
             continue;

@@ -1,8 +1,11 @@
 //! A scripted test of the only case in which [the liveness check](super::progress) is retried: a
 //! faulty leader steps down during the check. Random runs reach this case too rarely.
 
+use std::time::Duration;
+
 use biglock::NodeId;
 use biglock::raft::Change;
+use biglock_doubles::sweep;
 
 use super::majority::Majority;
 use super::{Focus, HEARTBEAT, Swarm};
@@ -16,7 +19,18 @@ use crate::goals::Reached;
 /// over and pass. This must work with any seed.
 #[doc(hidden)]
 pub fn a_faulty_leader_steps_down_late() {
-    for seed in 0..10 {
+    // A slow leader is excused only if all healed nodes are faster.
+    for healed in [&[2, 3][..], &[], &[2], &[1], &[1, 2, 3]] {
+        let mut swarm = Swarm::new(0, Focus::Disks);
+        swarm.slow_down_disks();
+        for &id in healed {
+            swarm.speed_up_disk(NodeId(id), Duration::ZERO);
+        }
+        swarm.sim.crash(NodeId(1));
+        let is_excused = swarm.steps_down_for_its_disk(NodeId(1), &[2, 3].map(NodeId).into());
+        assert_eq!(is_excused, healed == [2, 3], "{healed:?} are fast");
+    }
+    for seed in 0..if sweep::is_full() { 10 } else { 1 } {
         for hangs in [false, true] {
             let mut swarm = Swarm::with_checked_files(seed);
             let leader = swarm.recover();

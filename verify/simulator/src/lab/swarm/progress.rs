@@ -77,7 +77,7 @@ impl Swarm {
     /// Whether `leader` has corrupt or hung files or a slower disk than the `majority`, and steps
     /// down within one election timeout. The wait is needed because such a leader already rejects
     /// calls while it transfers its leadership.
-    fn steps_down_for_its_disk(&mut self, leader: NodeId, majority: &Majority) -> bool {
+    pub(super) fn steps_down_for_its_disk(&mut self, leader: NodeId, majority: &Majority) -> bool {
         let disk = self.sim.disk(leader);
         (disk.has_failed() || disk.files_hang() || self.is_slower_than(leader, majority))
             && self.sim.run_until(TIMEOUT, |sim| !sim.leads(leader))
@@ -205,30 +205,4 @@ impl Swarm {
 
 fn write() -> Call {
     Call::Propose(Payload::Command("x".into()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::Focus;
-    use super::*;
-
-    /// Slows all disks equally, and then makes the disks of the nodes in `healed` fast again.
-    /// Returns whether node 1 may then give up its leadership of nodes 2 and 3.
-    fn is_excused(healed: &[u64]) -> bool {
-        let mut swarm = Swarm::new(0, Focus::Disks);
-        swarm.slow_down_disks();
-        for &id in healed {
-            swarm.speed_up_disk(NodeId(id), Duration::ZERO);
-        }
-        swarm.sim.crash(NodeId(1));
-        swarm.steps_down_for_its_disk(NodeId(1), &[2, 3].map(NodeId).into())
-    }
-
-    #[test]
-    fn only_a_leader_that_is_slower_than_all_healed_nodes_may_step_down() {
-        assert!(is_excused(&[2, 3]));
-        for healed in [&[][..], &[2], &[1], &[1, 2, 3]] {
-            assert!(!is_excused(healed), "the disks of {healed:?} are fast");
-        }
-    }
 }

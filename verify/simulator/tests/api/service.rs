@@ -7,9 +7,12 @@ mod typed;
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::time::Duration;
+
+use biglock::StateMachine;
+use biglock_simulator::{Failure, ServiceTest, Summary};
 
 use self::locks::{ACQUIRE, EVICT, Locks, RELEASE, SECONDS, Variant, workload};
-use super::*;
 
 fn test_of(variant: Variant) -> ServiceTest<Locks> {
     ServiceTest::new(move || Locks::new(variant), workload).duration(Duration::from_secs(2))
@@ -43,23 +46,26 @@ fn assert_names(test: &ServiceTest<Locks>, mistake: &str) -> Failure {
 }
 
 #[test]
-fn hash_order_in_apply_is_named() {
-    assert_names(&test_of(Variant::EvictsInHashOrder), "depend on hash order");
-    assert_names(&test_of(Variant::NotesInHashOrder), "depend on hash order");
-}
-
-#[test]
-fn the_clock_in_apply_is_named() {
-    assert_names(&test_of(Variant::RepliesWithTheClock), "on the clock");
-    // This variant never puts the time in a reply, and its clock stands still during the run. So
-    // only the final replay in a later second can catch it.
-    let seconds = test_of(Variant::StoresTheSecond);
-    assert_names(&seconds, "`apply` depends on the clock");
-}
-
-#[test]
-fn a_field_that_the_snapshot_omits_is_named() {
-    assert_names(&test_of(Variant::OmitsTheToken), "snapshot omits a field");
+fn mistakes_of_a_state_machine_are_named() {
+    use Variant::*;
+    for (variant, mistake) in [
+        (EvictsInHashOrder, "depend on hash order"),
+        (NotesInHashOrder, "depend on hash order"),
+        (RepliesWithTheClock, "on the clock"),
+        // This variant never puts the time in a reply, and its clock stands still during the run.
+        // So only the final replay in a later second can catch it.
+        (StoresTheSecond, "`apply` depends on the clock"),
+        (OmitsTheToken, "snapshot omits a field"),
+        (KeepsOldLocks, "`restore` keeps old state"),
+        (SharesTheFrozenState, "`freeze` changes with later commands"),
+        (DrainsForASnapshot, "changes the state"),
+        (RefusesSnapshots, "cannot read"),
+        (Panics, ": too many"),
+    ] {
+        assert_names(&test_of(variant), mistake);
+    }
+    let long = ServiceTest::new(|| Locks::new(Correct), |_| vec![EVICT; 2 << 20]);
+    assert_names(&long, "a command of 2097152 bytes");
 }
 
 #[test]
@@ -68,30 +74,6 @@ fn a_field_in_no_reply_and_no_snapshot_needs_a_comparison() {
     run(&test, 1).unwrap();
     let test = test.same_state(|a, b| a.state() == b.state());
     assert_names(&test, "snapshot omits a field");
-}
-
-#[test]
-fn old_state_after_a_restore_is_named() {
-    assert_names(
-        &test_of(Variant::KeepsOldLocks),
-        "`restore` keeps old state",
-    );
-}
-
-#[test]
-fn other_mistakes_with_snapshots_are_named() {
-    let shares = test_of(Variant::SharesTheFrozenState);
-    assert_names(&shares, "`freeze` changes with later commands");
-    assert_names(&test_of(Variant::DrainsForASnapshot), "changes the state");
-    let failure = assert_names(&test_of(Variant::RefusesSnapshots), "cannot read");
-    assert!(failure.message.contains("unknown format"), "{failure}");
-}
-
-#[test]
-fn a_panic_in_apply_or_in_the_workload_is_a_failure() {
-    assert_names(&test_of(Variant::Panics), ": too many");
-    let long = ServiceTest::new(|| Locks::new(Variant::Correct), |_| vec![EVICT; 2 << 20]);
-    assert_names(&long, "a command of 2097152 bytes");
 }
 
 #[test]
@@ -114,6 +96,7 @@ fn a_failure_has_the_seed_the_last_events_and_the_last_commands() {
         "seed 7",
         "server 1",
         "commits up to",
+        "=== at the end ===",
         "FAILED: the invariant fails after entry",
         "five are held",
         "The last commands",

@@ -8,7 +8,7 @@ use biglock::{Applied, Time};
 use serde::{Deserialize, Serialize};
 
 use super::run;
-use crate::ServiceTest;
+use biglock_simulator::ServiceTest;
 
 /// Renews this lease, or removes the expired ones.
 #[derive(Serialize, Deserialize)]

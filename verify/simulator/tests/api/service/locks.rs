@@ -16,7 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use biglock::{Applied, FrozenState, RestoreError, StateMachine};
 use bytes::Bytes;
 
-use crate::ServiceClient;
+use biglock_simulator::ServiceClient;
 
 thread_local! {
     /// A fake wall clock in whole seconds, which the tests advance manually.

@@ -9,7 +9,7 @@ use biglock::{Applied, BoxError, RestoreError, StateMachine, Time, codec};
 use bytes::Bytes;
 
 use super::run;
-use crate::ServiceTest;
+use biglock_simulator::ServiceTest;
 
 const EXPIRE: &[u8] = b"expire";
 
@@ -106,34 +106,20 @@ fn a_cluster_recovers_although_its_log_keeps_growing() {
 }
 
 #[test]
-fn a_deadline_that_a_restore_forgets_is_named() {
-    let failure = run(&test_of(Variant::ForgetsTheDeadline), 1).unwrap_err();
-    for part in ["`restore` does not set it", "`next_deadline` differs"] {
-        assert!(failure.message.contains(part), "{failure}");
-    }
-}
-
-#[test]
-fn a_timer_that_stays_due_fails() {
-    let failure = run(&test_of(Variant::StaysDue), 1).unwrap_err();
-    assert!(
-        failure.message.starts_with("the timer stays due"),
-        "{failure}"
-    );
-}
-
-#[test]
-fn an_error_of_next_deadline_is_reported() {
-    let failure = run(&test_of(Variant::FailsToNameIt), 1).unwrap_err();
-    assert!(
-        failure.message.contains("could not name its next deadline"),
-        "{failure}"
-    );
-}
-
-#[test]
 fn a_report_lists_the_commands_of_timers() {
     let test = test_of(Variant::Correct).invariant(|leases| assert_eq!(leases.expired, 0));
     let failure = run(&test, 1).unwrap_err();
     assert!(failure.message.ends_with(r#""expire" -> """#), "{failure}");
+}
+
+#[test]
+fn mistakes_with_timers_are_named() {
+    for (variant, mistake) in [
+        (Variant::ForgetsTheDeadline, "`restore` does not set it"),
+        (Variant::StaysDue, "the timer stays due"),
+        (Variant::FailsToNameIt, "could not name its next deadline"),
+    ] {
+        let failure = run(&test_of(variant), 1).unwrap_err();
+        assert!(failure.message.contains(mistake), "{failure}");
+    }
 }
