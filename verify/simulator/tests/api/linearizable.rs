@@ -29,9 +29,9 @@ fn a_report_draws_the_operations_on_the_offending_key() {
     history.unknown(unknown);
     run(&mut history, Command::get("k"), value("abb"));
     let expected = r#"key "k": no order of the operations explains the reply marked with <-
-  client 0  |-|        put "a": done (1ms to 2ms)
-  client 2      |----?  append "b": unknown (from 5ms)
-  client 3        |-|  get: "abb" (7ms to 8ms)  <-
+  client 0   |-|         put "a": done (1ms to 2ms)
+  client 2       |----?  append "b": unknown (from 5ms)
+  client 3         |-|   get: "abb" (7ms to 8ms)  <-
 "#;
     assert_eq!(check(&history).unwrap_err().to_string(), expected);
 }
