@@ -1,7 +1,7 @@
 //! Reads the planted bugs in `verify/bugs/`, and applies them to a copy of the source.
 
 pub mod plant;
-#[cfg(any(biglock_loom, test))]
+#[cfg(biglock_loom)]
 pub(crate) mod queue;
 #[cfg(test)]
 mod tests;

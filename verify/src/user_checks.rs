@@ -423,14 +423,9 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     options.write_json(&rows)?;
     if let Some(report) = &report {
         let scope = Scope {
-            command,
-            filter: options.filter.clone(),
-            exact: options.exact,
             others: checks.len() - rows.len(),
             gone: gone.clone(),
-            golden: golden.display().to_string(),
             caveat,
-            ..Scope::default()
         };
         report.models(&shown, &scope)?;
         println!("Report: {}", report.page().display());

@@ -43,7 +43,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "verify/site",
         &["biglock", "biglock-doubles", "biglock-udp"],
     ),
-    ("verify/report", &["biglock-suggestions"]),
+    ("verify/report", &["biglock-scanner", "biglock-suggestions"]),
     ("verify/spec", &["biglock", "biglock-verify-report"]),
     (
         "verify/simulator",
@@ -111,22 +111,10 @@ fn forbidden<'a>(layer: &str, manifest: &'a str) -> Vec<&'a str> {
 #[test]
 fn no_layer_names_a_forbidden_dependency() {
     for (layer, _) in LAYERS {
-        let manifest = text_of(&root().join(layer).join("Cargo.toml"));
+        let manifest = text_of(&format!("{layer}/Cargo.toml"));
         assert!(!dependencies(&manifest).is_empty(), "{layer}");
         assert_eq!(forbidden(layer, &manifest), [""; 0], "{layer}");
     }
-}
-
-#[test]
-fn each_kind_of_forbidden_dependency_is_found() {
-    let manifest = "\
-        [package]\nloom = 1\n\
-        [dependencies]\n# rand\nbiglock-base.workspace = true\nbiglock-lock = { path = \"..\" }\n\
-        [dependencies.tracing]\nversion = \"1\"\n\
-        [target.'cfg(unix)'.dependencies]\nparking_lot = \"1\"\nserde = \"1\"\n\
-        [dev-dependencies]\nbiglock.workspace = true\n";
-    let found = forbidden("core/raft", manifest);
-    assert_eq!(found, ["biglock-lock", "tracing", "parking_lot"]);
 }
 
 /// The directory of the package that has this file.

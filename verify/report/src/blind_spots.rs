@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use proc_macro2::{TokenStream, TokenTree};
+use biglock_scanner::Name;
 
 const ATOMIC: &str =
     "uses atomics, of which loom misses some orders: keep the value in a `Monitor`";
@@ -36,8 +36,9 @@ pub struct BlindSpots {
 /// Scans the Rust files under `directories`, in this order.
 pub fn find(directories: &[&str]) -> BlindSpots {
     let mut scan = Scan::default();
-    for directory in directories {
-        scan.directory(Path::new(directory));
+    let files = |directory| biglock_scanner::files(Path::new(directory), &["rs"]);
+    for path in directories.iter().flat_map(files).flatten() {
+        scan.file(&path, &fs::read_to_string(&path).unwrap_or_default());
     }
     let clause = |place| format!(", for Biglock's locks only ({place})");
     BlindSpots {
@@ -72,71 +73,32 @@ struct Scan {
     uses_loom: bool,
     /// Maps each warning to the first `file:line` that triggered it.
     places: BTreeMap<&'static str, String>,
-    /// The locks and atomics that the current file has taken from loom or Biglock.
-    seen_types: BTreeSet<String>,
-    /// The first use of any other lock or atomic.
+    /// The first use of a lock or atomic that is not loom's or Biglock's.
     unseen: Option<String>,
 }
 
 impl Scan {
-    fn directory(&mut self, directory: &Path) {
-        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-        let mut paths = Vec::from_iter(entries.map(|entry| entry.path()));
-        paths.sort();
-        for path in paths {
-            // A link to a directory could form a cycle.
-            if path.is_dir() && !path.is_symlink() {
-                self.directory(&path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                let code = fs::read_to_string(&path).unwrap_or_default();
-                self.seen_types.clear();
-                self.tokens(&path, code.parse().unwrap_or_default(), None);
+    fn file(&mut self, file: &Path, code: &str) {
+        let names = biglock_scanner::names(code);
+        let is_renamed = |[name, next]: &[Name; 2]| name.path == "loom" && next.word() == "as";
+        self.uses_loom |= names.array_windows().any(is_renamed);
+        // The locks and atomics that this file has taken from loom or Biglock.
+        let mut seen_types = BTreeSet::new();
+        for name in &names {
+            self.uses_loom |= name.path.starts_with("loom::");
+            let (root, word) = (name.root(), name.word());
+            let place = || format!("{}:{}", file.display(), name.line);
+            if let Some(reason) = reason(word).filter(|_| !matches!(root, "std" | "core")) {
+                self.places.entry(reason).or_insert_with(place);
             }
-        }
-    }
-
-    /// Scans `tokens` recursively. Inside the braces of an import such as `a::{b, c}`, `outer_root`
-    /// is the first segment of the enclosing path, here `a`.
-    fn tokens(&mut self, file: &Path, tokens: TokenStream, outer_root: Option<&str>) {
-        // The first segment of the current path, and the number of colons seen since its last
-        // segment.
-        let (mut root, mut colons) = (String::new(), 0);
-        for token in tokens {
-            let continues_path = colons == 2 && !matches!(&root[..], "" | "use");
-            self.uses_loom |= root == "loom" && continues_path;
-            match token {
-                TokenTree::Punct(sign) if sign.as_char() == ':' => {
-                    colons += 1;
-                    continue;
+            if is_lock_or_atomic(word) {
+                if matches!(root, "loom" | "biglock") {
+                    seen_types.insert(word);
+                } else if root != word || !seen_types.contains(word) {
+                    self.unseen
+                        .get_or_insert_with(|| format!("{} uses `{word}`", place()));
                 }
-                TokenTree::Ident(word) => {
-                    let name = word.to_string();
-                    self.uses_loom |= root == "loom" && name == "as";
-                    if !continues_path {
-                        root = outer_root.unwrap_or(&name).into();
-                    }
-                    let place = || format!("{}:{}", file.display(), word.span().start().line);
-                    if let Some(reason) = reason(&name)
-                        && !matches!(&root[..], "std" | "core")
-                    {
-                        self.places.entry(reason).or_insert_with(place);
-                    }
-                    if is_lock_or_atomic(&name) {
-                        if matches!(&root[..], "loom" | "biglock") {
-                            self.seen_types.insert(name);
-                        } else if root != name || !self.seen_types.contains(&name) {
-                            let first = || format!("{} uses `{name}`", place());
-                            self.unseen.get_or_insert_with(first);
-                        }
-                    }
-                }
-                TokenTree::Group(group) => {
-                    self.tokens(file, group.stream(), continues_path.then_some(&root));
-                    root.clear();
-                }
-                _ => root.clear(),
             }
-            colons = 0;
         }
     }
 
@@ -168,7 +130,7 @@ mod tests {
             ),
         ] {
             let mut scan = Scan::default();
-            scan.tokens(Path::new("a.rs"), code.parse().unwrap(), None);
+            scan.file(Path::new("a.rs"), code);
             let expected = expected.map(|name| format!("a.rs:1 uses `{name}`"));
             assert_eq!(scan.unseen, expected, "{code}");
         }
@@ -196,7 +158,7 @@ mod tests {
             ("use biglock_verify::loom::world; m.try_lock()", None),
         ] {
             let mut scan = Scan::default();
-            scan.tokens(Path::new("a.rs"), code.parse().unwrap(), None);
+            scan.file(Path::new("a.rs"), code);
             let expected = Vec::from_iter(expected.map(|reason| format!("a.rs:1 {reason}")));
             assert_eq!(scan.limits(), expected, "{code}");
         }

@@ -12,9 +12,9 @@ mod changed;
 mod check;
 mod code;
 mod edit;
-mod patch;
 mod source;
 mod stored_diagram;
+mod tally;
 #[cfg(test)]
 mod tests;
 
@@ -23,8 +23,7 @@ pub use changed::Changes;
 pub use check::Check;
 pub use source::Source;
 pub use stored_diagram::StoredDiagram;
-#[doc(hidden)]
-pub use stored_diagram::StoredDiagram as Picture;
+pub use tally::with_tally;
 
 /// Reads all planted bugs from `verify/bugs/` under `root`, sorted by ID.
 ///
@@ -32,7 +31,7 @@ pub use stored_diagram::StoredDiagram as Picture;
 /// If a bug's page is unreadable or invalid. The message names the page and the problem.
 pub fn read(root: &Path) -> Result<Vec<Bug>, String> {
     let dir = root.join("verify/bugs");
-    let pages = crate::dir::list(&dir, &["md"]);
+    let pages = biglock_scanner::files(&dir, &["md"]);
     let mut pages: Vec<PathBuf> = pages.map_err(|e| format!("{}: {e}", dir.display()))?;
     pages.retain(|path| path.is_file() && !path.ends_with("README.md"));
     pages.sort_by_key(|page| {

@@ -1,7 +1,7 @@
 //! Checks that every critical section and wait in the libraries is reached by at least one model.
 //!
-//! A scanner finds these *sites* in the source: `calls` lists the calls in a file, and `sites`
-//! selects those that lock, wait or join. The models report the source locations that they reach.
+//! `biglock-scanner` lists the calls in the source, and `sites` selects those that lock, wait or
+//! join. These are the *sites*. The models report the source locations that they reach.
 //! The check also fails if a model reports a location that the scanner missed. A site in the
 //! storage must be reached by one of its generated races, unless it only opens the storage.
 //!
@@ -10,16 +10,15 @@
 //! that contains such calls is a *wrapper*, and each call of the wrapper counts as one site
 //! instead. The scanner has no type information, so a wrapper's name must be unique in its scope.
 
-mod calls;
-mod methods;
 mod sites;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io;
 use std::path::Path;
+
+use biglock_scanner::File;
 
 use self::sites::{Kind, Site, is_within};
 use crate::output::layout::{indented, wrap};
@@ -69,17 +68,22 @@ fn is_shipped(file: &str) -> bool {
     file.ends_with(".rs") && SHIPPED.iter().any(has) && !EXCLUDED.iter().any(has)
 }
 
-/// Appends the path and contents of each library source file under `dir` to `files`.
-fn read_dir(root: &Path, dir: &str, files: &mut Vec<(String, String)>) -> io::Result<()> {
-    for path in crate::dir::list(&root.join(dir), &["rs"])? {
-        let name = format!("{dir}/{}", path.file_name().unwrap_or_default().display());
-        if path.is_dir() {
-            read_dir(root, &name, files)?;
-        } else if path.is_file() && is_shipped(&name) {
-            files.push((name, fs::read_to_string(path)?));
+/// Scans the library source files under `dir` that contain the text `wanted`.
+fn scan_dir(root: &Path, dir: &str, wanted: &str) -> Result<Vec<File>, String> {
+    let unreadable = |e| format!("cannot read {}: {e}", root.join(dir).display());
+    let mut files = Vec::new();
+    for path in biglock_scanner::files(&root.join(dir), &["rs"]).map_err(unreadable)? {
+        let name = path
+            .strip_prefix(root)
+            .unwrap_or(&path)
+            .to_string_lossy()
+            .replace('\\', "/");
+        let text = fs::read_to_string(&path).map_err(unreadable)?;
+        if is_shipped(&name) && text.contains(wanted) {
+            files.push(File::parse(&name, &text)?);
         }
     }
-    Ok(())
+    Ok(files)
 }
 
 /// Returns the public methods of the type `name`, by scanning `core/src` in the checkout at `root`.
@@ -88,14 +92,10 @@ fn read_dir(root: &Path, dir: &str, files: &mut Vec<(String, String)>) -> io::Re
 /// If a file cannot be read, or is not Rust.
 #[doc(hidden)]
 pub fn public_methods(root: &Path, name: &str) -> Result<BTreeSet<String>, String> {
-    let (mut files, mut found) = (Vec::new(), BTreeSet::new());
-    read_dir(root, SHIPPED[0], &mut files)
-        .map_err(|e| format!("cannot read {}: {e}", root.join(SHIPPED[0]).display()))?;
-    for (path, text) in files.iter().filter(|(_, text)| text.contains(name)) {
-        let tokens = text.parse().map_err(|e| format!("{path}: {e}"))?;
-        found.extend(methods::of_type(name, tokens));
-    }
-    Ok(found)
+    let files = scan_dir(root, SHIPPED[0], &format!("{name} {{"))?;
+    let methods = files.into_iter().flat_map(|file| file.methods);
+    let own = methods.filter(|(owner, _)| owner == name);
+    Ok(own.map(|(_, method)| method).collect())
 }
 
 /// Tracks which models reach each critical section, wait and join (each *site*) in the libraries.
@@ -115,22 +115,17 @@ impl Coverage {
     pub fn scan(root: &Path) -> Result<Coverage, String> {
         let mut files = Vec::new();
         for dir in SHIPPED {
-            read_dir(root, dir, &mut files)
-                .map_err(|e| format!("cannot read {}: {e}", root.join(dir).display()))?;
+            files.extend(scan_dir(root, dir, "")?);
         }
-        Coverage::of(&files)
+        Ok(Coverage::of(&files))
     }
 
-    fn of(files: &[(String, String)]) -> Result<Coverage, String> {
-        let files = files.iter().map(|(path, text)| calls::read(path, text));
-        let sites = sites::find(&files.collect::<Result<Vec<_>, _>>()?);
-        Ok(Coverage {
-            sites: sites
-                .into_iter()
-                .map(|site| (site, BTreeSet::new()))
-                .collect(),
+    fn of(files: &[File]) -> Coverage {
+        let sites = sites::find(files).into_iter();
+        Coverage {
+            sites: sites.map(|site| (site, BTreeSet::new())).collect(),
             unknown: BTreeSet::new(),
-        })
+        }
     }
 
     /// Records the source locations that a check reached. Only thread models count towards

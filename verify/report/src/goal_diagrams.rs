@@ -51,7 +51,7 @@ pub fn draw(
         Ok(ended) => format!("{name}, {:.1} s", ended.took.as_secs_f64()),
         Err(e) => format!("{name}: {e}"),
     };
-    let ended = spread(&[name], 1, "searched", |_| 0, job, finished).pop();
+    let ended = spread(&[name], 1, "searched", job, finished).pop();
     let ended = ended.ok_or("nothing ran")?;
     let ended = ended.map_err(|e| format!("cannot start the process of this check: {e}"))?;
     layout::print(&format!("\n{name}: {}", check.property));
@@ -59,7 +59,7 @@ pub fn draw(
         Some(WorkerMessage::Reached { diagram, .. }) => {
             layout::print_unwrapped(&format!("\n{}", diagram.screen_text()));
             if let Some(report) = report {
-                write(&report, name, &diagram, command)?;
+                write(&report, name, &diagram)?;
             }
             Ok(true)
         }
@@ -81,8 +81,8 @@ pub fn draw(
     }
 }
 
-fn write(report: &Report, name: &str, diagram: &Diagram, command: &str) -> Result<(), String> {
-    report.execution(name, diagram, command)?;
+fn write(report: &Report, name: &str, diagram: &Diagram) -> Result<(), String> {
+    report.execution(name, diagram)?;
     layout::print_unwrapped(&format!(
         "Diagram of {name}: {}",
         report.file(name).display()
@@ -164,67 +164,21 @@ fn most_common<'a>(goals: impl Iterator<Item = &'a str>, max: usize) -> String {
 mod tests {
     use super::*;
 
-    fn checks() -> [Drawn; 3] {
+    #[test]
+    fn a_goal_is_found_by_its_whole_name_or_a_part_of_it() {
         let check = |name, goals: &[&'static str]| Drawn {
             name,
             property: "it holds",
             goals: goals.into(),
         };
-        [
-            check("votes-3", &["votes", "a leader of term 2"]),
-            check("votes-5", &["a leader", "a split vote"]),
-            check("wider-votes-5", &["a split vote", "a higher term"]),
-        ]
-    }
-
-    #[test]
-    fn a_goal_is_found_by_its_whole_name_or_a_part_of_it() {
-        let all = checks();
-        let chosen = |goal, filter| {
-            let chosen = choose(&all, goal, filter);
-            chosen.map(|(check, goal)| (check.name, goal))
-        };
-        assert_eq!(chosen("a leader", None), Ok(("votes-5", "a leader")));
-        assert_eq!(
-            chosen("Leader", None),
-            Ok(("votes-3", "a leader of term 2"))
-        );
-        let split = |name| Ok((name, "a split vote"));
-        assert_eq!(chosen("split", Some("votes")), split("votes-5"));
-        assert_eq!(
-            chosen("split", Some("wider-votes-5")),
-            split("wider-votes-5")
-        );
-    }
-
-    #[test]
-    fn an_unknown_goal_is_an_error_that_names_the_known_ones() {
-        let all = checks();
-        let wrong = |goal, filter| choose(&all, goal, filter).unwrap_err();
-        let one = wrong("a split vote", Some("votes-3"));
-        assert!(
-            one.contains("votes-3") && one.contains("goals: a leader of term 2, votes"),
-            "{one}"
-        );
-        let near = wrong("a spilt vote", None);
-        assert!(near.contains("did you mean a split vote?"), "{near}");
-        wrong("plit", None);
-        let none = wrong("xyz", None);
-        let goals = "goals: a split vote, a higher term, a leader, a leader of term 2, votes";
-        assert!(none.contains("3 checks") && none.ends_with(goals), "{none}");
-        let many = ["a", "b", "c"].repeat(2).into_iter().chain(["d"; 3]);
-        assert_eq!(
-            most_common(many, 2),
-            "goals: d, a; 2 more with --draw alone"
-        );
-    }
-
-    #[test]
-    fn the_list_has_every_goal_below_its_check() {
-        let list = list(&checks()[..1]);
-        assert_eq!(
-            list,
-            "votes-3: it holds\n    votes\n    a leader of term 2\n"
-        );
+        let all = [
+            check("a", &["a leader of term 2"]),
+            check("b", &["a leader"]),
+        ];
+        let chosen = |goal, filter| choose(&all, goal, filter).map(|(check, _)| check.name);
+        assert_eq!(chosen("a leader", None), Ok("b"));
+        assert_eq!(chosen("Leader", None), Ok("a"));
+        let error = chosen("term", Some("b")).unwrap_err();
+        assert!(error.ends_with("goals: a leader"), "{error}");
     }
 }

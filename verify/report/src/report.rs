@@ -5,7 +5,7 @@ pub use crate::output::check_writable;
 pub use crate::output::words::{many, that_hold, that_were_found, thousands};
 #[doc(hidden)]
 pub use crate::output::{layout, notes};
-pub use crate::table::{BugRow, Failure, Golden, ModelRow, PASSES, ROW, Searched};
+pub use crate::table::{BugRow, Failure, Golden, ModelRow, PASSES, Searched};
 #[doc(hidden)]
 pub use crate::table::{COMPARED, Declared, NOT_COMPARED, Size, Topic, failures, places, summary};
 pub use crate::table::{bug_table, model_table, rules};

@@ -48,35 +48,3 @@ fn test_target(bug: &Bug) -> Option<(&str, &str)> {
         Check::Model(_) | Check::Compiler(_) => None,
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-    use std::path::Path;
-
-    use biglock_verify_report::catalogue;
-
-    use super::*;
-
-    #[test]
-    fn only_the_default_number_of_workers_is_capped() {
-        assert_eq!(worker_count(None, 2), 2);
-        assert_eq!(worker_count(None, 64), 8);
-        assert_eq!(worker_count(Some(32), 64), 32);
-    }
-
-    #[test]
-    fn two_copies_take_each_bug_once_and_share_at_most_one_build() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let bugs = catalogue::read(&root).unwrap();
-        let queue = Queue::new(&bugs);
-        let (mut taken, mut builds) = (BTreeSet::new(), [BTreeSet::new(), BTreeSet::new()]);
-        for turn in 0..bugs.len() {
-            let at = queue.next(turn % 2).unwrap();
-            assert!(taken.insert(at));
-            builds[turn % 2].insert(test_target(&bugs[at]));
-        }
-        assert_eq!(queue.next(0), None);
-        assert!(builds[0].intersection(&builds[1]).count() <= 1);
-    }
-}

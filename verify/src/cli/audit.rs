@@ -6,12 +6,12 @@ use biglock_verify_report::options::Options;
 use biglock_verify_report::report::{layout, rules};
 use biglock_verify_report::workers::spread;
 
-use super::jobs::all_rules;
+use super::jobs::declared;
 
 /// Prints each rule with its checks.
 pub(super) fn print_rules() -> Result<(), String> {
     layout::print("The locking rules and the rules of the Raft paper, with their checks:\n");
-    layout::print(&rules::listing(&all_rules()?));
+    layout::print(&rules::listing(&declared())?);
     Ok(())
 }
 
@@ -39,7 +39,7 @@ pub(super) fn compare(options: &Options, programs: u64, seed: Option<u64>) -> Re
     };
     let at_once = options.at_once();
     let mut all = Compared::default();
-    for compared in spread(&names, at_once, "executions", |_| 0, job, finished) {
+    for compared in spread(&names, at_once, "executions", job, finished) {
         all.add(compared?);
     }
     match &all.difference {

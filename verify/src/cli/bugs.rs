@@ -1,8 +1,7 @@
 //! Plants bugs and prints the results.
 
-use biglock_verify_report::catalogue::{self, Bug, Changes, Check, Source, StoredDiagram};
+use biglock_verify_report::catalogue::{self, Bug, Changes, Check, StoredDiagram};
 use biglock_verify_report::diagram::Diagram;
-use biglock_verify_report::html::Scope;
 use biglock_verify_report::options::Options;
 use biglock_verify_report::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
 use biglock_verify_report::workers::{cores, spread_in_order};
@@ -10,13 +9,12 @@ use biglock_verify_report::workers::{cores, spread_in_order};
 use crate::bugs::plant::SourceCopy;
 use crate::bugs::queue::{Queue, worker_count};
 
-use super::context::{print_list, print_report, root, scope, typed};
+use super::context::{print_list, print_report, root, typed};
 use super::jobs::JOBS;
 use super::partition::Partition;
-use super::task::BugFlags;
 
-/// Returns the bugs that the name filter selects, and how many it leaves out.
-fn select(options: &Options) -> Result<(Vec<Bug>, usize), String> {
+/// Returns the bugs that the name filter selects.
+fn select(options: &Options) -> Result<Vec<Bug>, String> {
     let all = catalogue::read(root())?;
     let listed = options.filter.as_deref().and_then(|ids| listed(ids, &all));
     let wanted = |bug: &&Bug| match &listed {
@@ -24,7 +22,6 @@ fn select(options: &Options) -> Result<(Vec<Bug>, usize), String> {
         None => options.want_bug(&bug.id, &bug.title),
     };
     let bugs: Vec<Bug> = all.iter().filter(wanted).cloned().collect();
-    let others = all.len() - bugs.len();
     if bugs.is_empty() {
         // Collect candidates for the suggestions in the error message: all bug IDs and, unless
         // `--exact` was given, the words of the bugs' titles.
@@ -40,7 +37,7 @@ fn select(options: &Options) -> Result<(Vec<Bug>, usize), String> {
     }
     let ids: Vec<&str> = bugs.iter().map(|bug| bug.id.as_str()).collect();
     options.note_exact_name(&ids);
-    Ok((bugs, others))
+    Ok(bugs)
 }
 
 /// Splits a filter such as `K2,B1` into bug IDs. Returns `None` unless it is a list of known IDs.
@@ -52,60 +49,17 @@ fn listed<'a>(filter: &str, all: &'a [Bug]) -> Option<Vec<&'a str>> {
         .then(|| filter.split(',').map(find).collect())?
 }
 
-/// Regenerates the diagrams on the bugs' pages from the stored counterexamples.
-pub(super) fn redraw(options: &Options) -> Result<bool, String> {
-    let (bugs, _) = select(options)?;
-    if options.list {
-        list(&bugs);
-        return Ok(true);
-    }
-    let mut changed = 0;
-    for bug in &bugs {
-        let written = bug.redraw();
-        if written.map_err(|e| format!("{}: {e}", bug.page.display()))? {
-            println!("{}: {}", bug.id, bug.page.display());
-            changed += 1;
-        }
-    }
-    println!("{} changed.", many(changed, "diagram"));
-    Ok(true)
-}
-
-/// Rewrites the diffs on the bugs' pages for the current source. Returns false if a diff could not
-/// be updated; the others are updated nevertheless.
-pub(super) fn update_diffs(options: &Options) -> Result<bool, String> {
-    let (bugs, _) = select(options)?;
-    if options.list {
-        list(&bugs);
-        return Ok(true);
-    }
-    let source = Source::read(root())?;
-    let (mut changed, mut passed) = (0, true);
-    for bug in &bugs {
-        match bug.update_diff(&source) {
-            Ok(is_changed) => changed += u64::from(is_changed),
-            Err(why) => {
-                eprintln!("{}", layout::wrap(&why));
-                passed = false;
-            }
-        }
-    }
-    println!("{} changed.", many(changed, "diff"));
-    Ok(passed)
-}
-
 pub(super) fn run(
     options: &Options,
-    flags: BugFlags,
+    also: bool,
+    changed: Option<String>,
     part: Option<Partition>,
 ) -> Result<bool, String> {
-    let BugFlags { also, changed } = flags;
-    let (mut bugs, mut others) = select(options)?;
+    let mut bugs = select(options)?;
     let is_named = options.filter.is_some() && bugs.len() == 1;
     if let Some(revision) = &changed {
         let (changes, selected) = (Changes::since(root(), revision)?, bugs.len());
         bugs.retain(|bug| changes.concern(bug, also));
-        others += selected - bugs.len();
         let all = many(selected as u64, "planted bug");
         let concern = match (bugs.len(), selected) {
             (0, 1) => "do not affect this planted bug".into(),
@@ -118,7 +72,6 @@ pub(super) fn run(
     if let Some(part) = part {
         let selected = bugs.len();
         bugs.retain(|bug| part.has(&bug.id));
-        others += selected - bugs.len();
         let all = many(selected as u64, "planted bug");
         print_note(options, &format!("{part} has {} of {all}.", bugs.len()));
     }
@@ -161,12 +114,7 @@ pub(super) fn run(
     };
     let finished = |(rows, _): &(Vec<BugRow>, _)| {
         let line = |row: &BugRow| {
-            let found = match (row.passed(), row.finds) {
-                (true, true) => "found",
-                (true, false) => "not seen",
-                (false, true) => "MISSED",
-                (false, false) => "SEEN",
-            };
+            let found = row.outcome();
             format!(
                 "{:4} {found:8} {:6.1} s  {}",
                 row.name, row.seconds, row.check
@@ -177,7 +125,7 @@ pub(super) fn run(
     let queue = Queue::new(&bugs);
     let next = |slot| queue.next(slot);
     let planted = spread_in_order(&names, at_once, "executions", next, job, finished);
-    let (mut pages, mut rows) = (Vec::new(), Vec::new());
+    let (mut pages, mut rows, mut reported) = (Vec::new(), Vec::new(), Vec::new());
     let draws = options.show || is_named && !also;
     for (bug, (own_rows, diagram)) in bugs.iter().zip(planted) {
         let diagram = diagram?;
@@ -201,12 +149,13 @@ pub(super) fn run(
                 layout::print_unwrapped(&drawing.screen_text_without_repeat());
             }
         }
-        let diagram = bug.picture.clone().or(diagram);
-        let bug = Bug {
-            picture: diagram,
-            ..bug.clone()
-        };
-        pages.extend(own_rows.iter().map(|_| bug.clone()));
+        // In the report, a check without a diagram borrows that of another check.
+        let drawing = bug.picture.clone().or(diagram).and_then(|it| it.drawing);
+        reported.extend(own_rows.iter().filter(|row| row.finds).map(|row| BugRow {
+            drawing: row.drawing.clone().or(drawing.clone()),
+            ..row.clone()
+        }));
+        pages.extend(own_rows.iter().map(|_| bug));
         rows.extend(own_rows);
     }
     if !rows.is_empty() {
@@ -218,20 +167,7 @@ pub(super) fn run(
     let passed = rows.iter().all(BugRow::passed);
     options.write_json(&rows)?;
     if let Some(report) = &report {
-        let scope = Scope {
-            others,
-            // If the HTML report is given a name filter, it says that the filter excluded all
-            // skipped bugs. That may be false with `--changed` or `--partition`, so omit the filter
-            // there.
-            filter: options
-                .filter
-                .clone()
-                .filter(|_| changed.is_none() && part.is_none()),
-            ..scope(options)
-        };
-        let all = pages.iter().cloned().zip(rows.iter().cloned());
-        let (bugs, finding): (Vec<Bug>, Vec<BugRow>) = all.filter(|(_, row)| row.finds).unzip();
-        report.bugs(&bugs, &finding, &scope)?;
+        report.bugs(&reported)?;
         print_report(report, []);
     }
     for (bug, row) in pages.iter().zip(&rows).filter(|(_, row)| !row.passed()) {

@@ -3,8 +3,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use biglock_verify_report::html::{Report, Scope};
-use biglock_verify_report::options::Options;
+use biglock_verify_report::html::Report;
 
 /// The files that store the models' execution counts and the explorations' state counts.
 pub(super) const COUNT_FILES: [&str; 2] =
@@ -13,17 +12,6 @@ pub(super) const COUNT_FILES: [&str; 2] =
 /// The checkout from which this program was built.
 pub(super) fn root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
-}
-
-/// Describes this invocation's command and filter for the HTML report.
-pub(super) fn scope(options: &Options) -> Scope {
-    Scope {
-        command: typed(),
-        filter: options.filter.clone(),
-        exact: options.exact,
-        golden: COUNT_FILES[0].into(),
-        ..Scope::default()
-    }
 }
 
 /// The command as the user typed it.

@@ -4,10 +4,11 @@
 
 use std::fs;
 
-use biglock_verify_report::report::{Golden, ModelRow};
+use biglock_verify_report::catalogue::{Bug, with_tally};
+use biglock_verify_report::report::{Golden, ModelRow, Size, layout};
 
 use super::context::{COUNT_FILES, root};
-use super::jobs::all_names;
+use super::jobs::{JOBS, all_names};
 
 /// The cost of a search without a stored count.
 const UNKNOWN_COST: u64 = 20_000;
@@ -54,4 +55,24 @@ pub(super) fn compare(rows: &[ModelRow], bless: bool) -> Result<Option<String>, 
         }
     }
     Ok(stored().note(&rows, exists))
+}
+
+/// Prints a note if the manual's table of planted bugs is outdated, or updates it with `bless`.
+/// `rows` must include all default searches.
+pub(super) fn compare_tally(bugs: &[Bug], rows: &[ModelRow], bless: bool) -> Result<(), String> {
+    const MANUAL: &str = "docs/verification.md";
+    let default = JOBS.iter().filter(|job| job.declared.size == Size::Default);
+    let rows = default.filter_map(|job| rows.iter().find(|row| row.name == job.row.name));
+    let old = read(MANUAL);
+    let new = with_tally(&old, bugs, &Vec::from_iter(rows));
+    if old.is_empty() || old.lines().eq(new.lines()) {
+        return Ok(());
+    }
+    if bless {
+        return fs::write(root().join(MANUAL), new).map_err(|e| format!("{MANUAL}: {e}"));
+    }
+    layout::print(&format!(
+        "Note: {MANUAL} miscounts the planted bugs; `--bless` updates it."
+    ));
+    Ok(())
 }

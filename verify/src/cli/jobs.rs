@@ -11,7 +11,6 @@ use biglock_models::course;
 use biglock_models::harness::Model;
 use biglock_models::world::{NodeSpec, World};
 use biglock_models::{models, stack_reuse};
-use biglock_verify_report::report::rules::{self, Rule};
 use biglock_verify_report::report::{Declared, ModelRow, Size, Topic, many};
 
 use crate::small_raft;
@@ -62,6 +61,9 @@ pub static JOBS: LazyLock<Vec<Job>> = LazyLock::new(|| {
         finds: None,
         drawn: Some(order.drawn()),
     }));
+    for job in &mut jobs {
+        job.row.rules = job.declared.rules.iter().map(|&id| id.into()).collect();
+    }
     jobs
 });
 
@@ -112,12 +114,6 @@ pub fn declared() -> Vec<Declared> {
 /// Returns the names of all searches.
 pub fn all_names() -> impl Iterator<Item = &'static str> {
     JOBS.iter().map(|job| job.declared.name)
-}
-
-/// Returns the Raft and locking rules, each with the searches that cover it. Fails if the searches'
-/// metadata is inconsistent, for example if a search names an unknown rule.
-pub fn all_rules() -> Result<Vec<Rule>, String> {
-    rules::with_checks(rules::rules(), &declared())
 }
 
 /// A self-test of stack reuse. It runs each listed model on fresh stacks and on reused stacks, and

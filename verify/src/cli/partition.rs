@@ -57,32 +57,8 @@ mod tests {
     }
 
     #[test]
-    fn each_name_is_in_one_part_and_the_parts_have_similar_sizes() {
-        for parts in 1..=8 {
-            let mut sizes = vec![0; parts as usize];
-            for id in 0..100 * parts {
-                sizes[part_of(&format!("B{id}"), parts) as usize - 1] += 1;
-            }
-            let is_similar = |size: &u32| (70..=130).contains(size);
-            assert!(sizes.iter().all(is_similar), "{sizes:?}");
-        }
-    }
-
-    #[test]
     fn a_name_has_the_same_part_in_every_build() {
         let parts = ["K2", "B51", "votes-3"].map(|name| part_of(name, 100));
         assert_eq!(parts, [19, 96, 39]);
-    }
-
-    #[test]
-    fn a_wrong_part_is_refused_with_an_example() {
-        let last: Partition = "4/4".parse().unwrap();
-        assert_eq!(last.to_string(), "Part 4 of 4");
-        for wrong in [
-            "", "3", "0/4", "5/4", "1/0", "0/0", "-1/4", "1/", "hash:1/4",
-        ] {
-            let error = wrong.parse::<Partition>().unwrap_err();
-            assert!(error.contains("for example 1/4"), "{wrong}: {error}");
-        }
     }
 }

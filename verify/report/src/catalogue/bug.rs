@@ -1,13 +1,12 @@
 //! Parses the Markdown page that describes one planted bug.
 
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io, iter};
 
+use super::change;
 use super::check::Check;
 use super::source::Source;
 use super::stored_diagram::{StoredDiagram, with_diagram, without_diagram};
-use super::{change, patch};
 
 /// One planted bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,8 +15,6 @@ pub struct Bug {
     pub id: String,
     /// The title.
     pub title: String,
-    /// Where the bug comes from, if the page states it.
-    pub made_by: Option<String>,
     /// What goes wrong.
     pub breaks: String,
     /// The file of the page.
@@ -28,34 +25,17 @@ pub struct Bug {
     pub says: String,
     /// Other checks that find the bug, each with text that its failure message must contain.
     pub also: Vec<(Check, String)>,
-    /// The page's "not seen by" rows, which name checks or situations that miss the bug.
-    pub not_seen_by: Vec<String>,
-    /// The rows of `not_seen_by` that name a runnable check.
+    /// The checks that miss the bug, from the page's "not seen by" rows.
     pub unseen: Vec<Check>,
-    /// The description, in Markdown.
-    pub story: String,
     /// The change, as a unified diff.
     pub diff: String,
     /// The stored diagram of the failure. Only the bugs used in the course have one.
     pub picture: Option<StoredDiagram>,
 }
 
-/// The heading above the diff of a page.
-const CHANGE: &str = "## The change";
-
 /// Converts CRLF line endings, as in a Windows checkout, to LF.
 fn with_lf(page: &str) -> String {
     page.replace("\r\n", "\n")
-}
-
-/// The byte range of the diff in a page, without the fences of its code block.
-fn diff_range(page: &str) -> Result<Range<usize>, &'static str> {
-    const FENCE: &str = "```diff";
-    const MISSING: &str = "it has no ```diff block";
-    let line_break = page.find(&format!("{FENCE}\n")).ok_or(MISSING)? + FENCE.len();
-    let length = page[line_break..].find("\n```").ok_or(MISSING)?;
-    let start = line_break + 1;
-    Ok(start..start + length)
 }
 
 impl Bug {
@@ -96,28 +76,23 @@ impl Bug {
                 says.ok_or_else(|| wrong("`also found by` must end with \", which says `..`\""))?;
             also.push((check, says.into()));
         }
-        let diff = text[diff_range(text).map_err(wrong)?].to_string();
-        // The text between the table and the change.
-        let above = text.split(CHANGE).next().unwrap_or_default();
-        let lines = above.lines().skip(1);
-        let lines: Vec<&str> = lines.filter(|line| !line.starts_with('|')).collect();
-        let story = lines.join("\n").trim().to_string();
+        let block = text
+            .split_once("\n```diff\n")
+            .and_then(|(_, rest)| rest.split_once("\n```"));
+        let (diff, _) = block.ok_or_else(|| wrong("it has no ```diff block"))?;
         Ok(Bug {
             id: id.into(),
             title: title.into(),
-            made_by: rows("made by").next().map(String::from),
             breaks: rows("breaks").next().unwrap_or_default().into(),
             page: page.into(),
             picture: StoredDiagram::parse(text, &check),
             check,
             says: row("says")?.trim_matches('`').into(),
             also,
-            not_seen_by: rows("not seen by").map(String::from).collect(),
             unseen: rows("not seen by")
                 .filter_map(|words| Some(Check::parse(words)?.0))
                 .collect(),
-            story,
-            diff,
+            diff: format!("{diff}\n"),
         })
     }
 
@@ -145,39 +120,12 @@ impl Bug {
         })
     }
 
-    /// Applies the change. Returns each changed file with its new content.
-    ///
-    /// # Errors
-    /// If the diff matches nowhere, or in several places, in the source under `root`.
-    pub fn plant(&self, root: &Path) -> Result<Vec<(PathBuf, String)>, String> {
-        let planted = self.plant_in(&Source::read(root)?)?.into_iter();
-        Ok(planted
-            .map(|(path, text)| (root.join(path), text))
-            .collect())
-    }
-
-    /// Like `plant`, but for source that is already loaded. The paths are relative to its root.
+    /// Applies the change. Returns each changed file, relative to the root, with its new content.
     ///
     /// # Errors
     /// If the diff matches nowhere, or in several places.
     pub fn plant_in(&self, source: &Source) -> Result<Vec<(PathBuf, String)>, String> {
         change::apply(&self.diff, source).map_err(|e| self.wrong(e))
-    }
-
-    /// Rewrites the diff on the bug's page as an exact patch for `source`. Returns whether the page
-    /// changed.
-    ///
-    /// # Errors
-    /// If the diff no longer applies, or if the page cannot be read or written.
-    pub fn update_diff(&self, source: &Source) -> Result<bool, String> {
-        let diff = patch::updated(&self.diff, source).map_err(|e| self.wrong(e))?;
-        if diff == self.diff {
-            return Ok(false);
-        }
-        let mut page = with_lf(&fs::read_to_string(&self.page).map_err(|e| self.wrong(e))?);
-        page.replace_range(diff_range(&page).map_err(|e| self.wrong(e))?, &diff);
-        fs::write(&self.page, page).map_err(|e| self.wrong(e))?;
-        Ok(true)
     }
 
     fn wrong(&self, what: impl fmt::Display) -> String {
@@ -222,33 +170,6 @@ impl Bug {
             }
         }
         Ok(())
-    }
-
-    /// Regenerates the page's diagram from the stored counterexample. Returns whether the page
-    /// changed.
-    ///
-    /// # Errors
-    /// If the page cannot be read or written.
-    pub fn redraw(&self) -> io::Result<bool> {
-        let Some(StoredDiagram {
-            by,
-            drawing: Some(drawing),
-            ..
-        }) = &self.picture
-        else {
-            return Ok(false);
-        };
-        let new = StoredDiagram {
-            by: by.clone(),
-            text: drawing.text(),
-            drawing: None,
-        };
-        let page = with_lf(&fs::read_to_string(&self.page)?);
-        let redrawn = with_diagram(&page, &new, &self.check);
-        if redrawn != page {
-            fs::write(&self.page, &redrawn)?;
-        }
-        Ok(redrawn != page)
     }
 
     /// Saves a new diagram as text on the bug's page, and as JSON in `diagram_file`.

@@ -13,12 +13,11 @@
 //! | none (an insertion) | the context decides; at least half of its lines must be near the place |
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::code::{self, has_word};
 use super::edit::{self, Edit};
-use super::source::{File, Place, Source};
+use super::source::{Place, Source};
 
 #[cfg(test)]
 mod tests;
@@ -29,49 +28,11 @@ const SLACK: usize = 4;
 /// An error names at most this many places.
 const MAX_NAMED: usize = 8;
 
-/// The edits of a diff, located in one file.
-pub(super) struct FileChange<'a> {
-    pub(super) file: &'a File,
-    /// Sorted by position, without overlaps.
-    pub(super) replacements: Vec<Replacement>,
-}
-
-pub(super) struct Replacement {
-    /// The zero-based numbers of the lines to remove. The range is empty for an insertion.
-    pub(super) removed: Range<usize>,
-    pub(super) added: String,
-}
-
-impl FileChange<'_> {
-    fn new_text(&self) -> String {
-        let lines: Vec<&str> = self.file.text.split_inclusive('\n').collect();
-        let (mut out, mut done) = (String::new(), 0);
-        for Replacement { removed, added } in &self.replacements {
-            out.extend(lines[done..removed.start].iter().copied());
-            if !out.is_empty() && !out.ends_with('\n') {
-                out.push('\n');
-            }
-            out.push_str(added);
-            done = removed.end;
-        }
-        out.extend(lines[done..].iter().copied());
-        out
-    }
-}
-
-/// Returns each file that the diff changes, with its new content. Fails if `locate` does.
-pub(super) fn apply(diff: &str, source: &Source) -> Result<Vec<(PathBuf, String)>, String> {
-    let changes = locate(diff, source)?.into_iter();
-    Ok(changes
-        .map(|change| (change.file.path.clone(), change.new_text()))
-        .collect())
-}
-
-/// Finds the lines of `source` that the diff replaces.
+/// Returns each file that the diff changes, with its new content.
 ///
 /// # Errors
 /// If an edit matches nowhere or in several places, or if the diff changes nothing.
-pub(super) fn locate<'a>(diff: &str, source: &'a Source) -> Result<Vec<FileChange<'a>>, String> {
+pub(super) fn apply(diff: &str, source: &Source) -> Result<Vec<(PathBuf, String)>, String> {
     let edits = edit::parse(diff)?;
     if edits.iter().all(changes_nothing) {
         return Err("the ```diff block changes no code".into());
@@ -82,19 +43,19 @@ pub(super) fn locate<'a>(diff: &str, source: &'a Source) -> Result<Vec<FileChang
         let in_file = files.entry(&place.file.path).or_default();
         in_file.push((place, edit));
     }
-    files.into_values().map(file_change).collect()
+    files.into_values().map(edited_file).collect()
 }
 
 fn changes_nothing(edit: &Edit) -> bool {
     code::of_lines(edit.added.lines()).concat() == edit.removed
 }
 
-/// Converts the located edits of one file into ranges of lines.
-fn file_change<'a>(mut edits: Vec<(Place<'a>, &Edit)>) -> Result<FileChange<'a>, String> {
+/// Applies the located edits of one file.
+fn edited_file(mut edits: Vec<(Place<'_>, &Edit)>) -> Result<(PathBuf, String), String> {
     edits.sort_by_key(|(place, _)| (place.in_text().start, place.in_text().end));
     let file = edits[0].0.file;
-    let lines: Vec<&str> = file.text.lines().collect();
-    let (mut replacements, mut done) = (Vec::new(), 0);
+    let lines: Vec<&str> = file.text.split_inclusive('\n').collect();
+    let (mut text, mut done) = (String::new(), 0);
     for (place, edit) in &edits {
         let mut replaced = place.in_text();
         if replaced.start < done {
@@ -113,13 +74,14 @@ fn file_change<'a>(mut edits: Vec<(Place<'a>, &Edit)>) -> Result<FileChange<'a>,
         {
             replaced.start -= 1;
         }
+        text += &lines[done..replaced.start].concat();
+        if !text.is_empty() && !text.ends_with('\n') {
+            text.push('\n');
+        }
+        text += &edit.added;
         done = replaced.end;
-        replacements.push(Replacement {
-            removed: replaced,
-            added: edit.added.clone(),
-        });
     }
-    Ok(FileChange { file, replacements })
+    Ok((file.path.clone(), text + &lines[done..].concat()))
 }
 
 /// Finds where an edit applies. Fails unless there is a single best match.

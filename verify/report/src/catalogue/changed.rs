@@ -30,11 +30,7 @@ impl Changes {
     pub fn since(root: &Path, revision: &str) -> Result<Changes, String> {
         Ok(Changes {
             root: root.into(),
-            files: Git {
-                program: "git",
-                root,
-            }
-            .changed_since(revision)?,
+            files: Git { root }.changed_since(revision)?,
             source: Source::read(root)?,
         })
     }
@@ -117,7 +113,6 @@ fn is_rust(path: &Path) -> bool {
 
 /// Git, for the tree at `root`.
 struct Git<'a> {
-    program: &'a str,
     root: &'a Path,
 }
 
@@ -157,7 +152,7 @@ impl Git<'_> {
     }
 
     fn run(&self, arguments: &[&str]) -> Result<Output, String> {
-        let mut git = Command::new(self.program);
+        let mut git = Command::new("git");
         let output = git.current_dir(self.root).args(arguments).output();
         output.map_err(|e| {
             format!(

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -48,9 +47,16 @@ impl Source {
     /// If a file cannot be read.
     pub fn read(root: &Path) -> Result<Source, String> {
         let mut files = Vec::new();
-        for dir in DIRECTORIES.map(Path::new) {
-            if root.join(dir).is_dir() {
-                read_dir(root, dir, &mut files)?;
+        for dir in DIRECTORIES
+            .map(|dir| root.join(dir))
+            .iter()
+            .filter(|dir| dir.is_dir())
+        {
+            let wrong = |e| format!("{}: {e}", dir.display());
+            for path in biglock_scanner::files(dir, &["rs", "toml"]).map_err(wrong)? {
+                let text =
+                    fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
+                files.push((path.strip_prefix(root).unwrap_or(&path).into(), text));
             }
         }
         files.sort();
@@ -109,24 +115,6 @@ impl Source {
 pub(super) fn is_test(path: &Path) -> bool {
     let mut parts = path.iter();
     parts.any(|part| part == "tests" || part == "tests.rs" || part == "examples")
-}
-
-fn read_dir(root: &Path, dir: &Path, all: &mut Vec<(PathBuf, String)>) -> Result<(), String> {
-    let wrong = |path: &Path, e: io::Error| format!("{}: {e}", root.join(path).display());
-    for entry in fs::read_dir(root.join(dir)).map_err(|e| wrong(dir, e))? {
-        let entry = entry.map_err(|e| wrong(dir, e))?;
-        let (name, path) = (entry.file_name(), dir.join(entry.file_name()));
-        if name == "target" || name.as_encoded_bytes().starts_with(b".") {
-            continue;
-        }
-        if entry.path().is_dir() {
-            read_dir(root, &path, all)?;
-        } else if name == "Cargo.toml" || path.extension().is_some_and(|ext| ext == "rs") {
-            let text = fs::read_to_string(entry.path()).map_err(|e| wrong(&path, e))?;
-            all.push((path, text));
-        }
-    }
-    Ok(())
 }
 
 impl File {

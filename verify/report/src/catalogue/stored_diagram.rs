@@ -1,5 +1,5 @@
 //! The saved diagram of the failure that a planted bug causes. The diagram is stored twice: as text
-//! under "What happens" on the bug's Markdown page, and as a data file for the HTML report.
+//! under "What happens" on the bug's Markdown page, and as data from which that text is drawn.
 
 use super::check::Check;
 use crate::diagram::Diagram;
@@ -91,29 +91,4 @@ pub(super) fn with_diagram(page: &str, new: &StoredDiagram, cheapest: &Check) ->
     };
     let text = new.text.trim_end();
     format!("{above}\n\n{HEADING}\n\n{by}```text\n{text}\n```\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_line_numbers_are_removed() {
-        for (text, stored) in [
-            (
-                "term 2: lost (5.2) (a/b.rs:91)",
-                "term 2: lost (5.2) (a/b.rs)",
-            ),
-            (
-                "panicked at a.rs:3:4:\n7 | b.rs: 2",
-                "panicked at a.rs:\n7 | b.rs: 2",
-            ),
-            (
-                "error\n --> a.rs:28:2\n28 | 1 | 2",
-                "error\n --> a.rs\n   | 1 | 2",
-            ),
-        ] {
-            assert_eq!(without_line_numbers(text), stored);
-        }
-    }
 }

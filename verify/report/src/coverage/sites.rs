@@ -7,7 +7,8 @@
 
 use std::fmt;
 
-use super::calls::{Call, File, Wrapper};
+use biglock_scanner::{Call, File, Wrapper};
+
 use crate::table::places::Place;
 
 /// Whether `file` belongs to `module` or to one of its submodules.
@@ -95,7 +96,7 @@ fn is_of_std(call: &Call, file: &File) -> bool {
         ],
         _ => return false,
     };
-    let names = file.names.iter();
+    let names = file.names.iter().map(|name| &name.path);
     let mut names = names.filter(|name| items.iter().any(|item| name.ends_with(item)));
     let is_std = |name: &String| {
         ["std::", "thread::", "io::"]
@@ -112,8 +113,8 @@ fn is_of_std(call: &Call, file: &File) -> bool {
     }
 }
 
-fn is_call_of(call: &Call, wrapper: &Wrapper) -> bool {
-    let is_visible = |scope: &String| is_within(&call.place.file, scope);
+fn is_call_of(call: &Call, file: &File, wrapper: &Wrapper) -> bool {
+    let is_visible = |scope: &String| is_within(&file.path, scope);
     (call.arguments, &call.name) == (wrapper.arguments, &wrapper.name)
         && (wrapper.is_method || !call.has_receiver)
         && wrapper.scope.as_ref().is_none_or(is_visible)
@@ -122,7 +123,7 @@ fn is_call_of(call: &Call, wrapper: &Wrapper) -> bool {
 fn kind_of(call: &Call, file: &File, wrappers: &[(&Wrapper, Kind)]) -> Option<Kind> {
     match wrappers
         .iter()
-        .find(|(wrapper, _)| is_call_of(call, wrapper))
+        .find(|(wrapper, _)| is_call_of(call, file, wrapper))
     {
         Some(&(_, kind)) => Some(kind),
         None => Kind::of(&call.name, call.arguments).filter(|_| !is_of_std(call, file)),
@@ -153,10 +154,15 @@ pub(super) fn find(files: &[File]) -> Vec<Site> {
     let site = |&(call, file): &(&Call, &File)| {
         let kind = kind_of(call, file, &wrappers)?;
         let function = || format!("in `{}`", call.function);
-        let mut label = call.label.clone().unwrap_or_else(function);
+        let label = call.label.as_ref();
+        let mut label = label.map_or_else(function, |text| format!("{text:?}"));
         if let Some(wrapper) = &call.wrapper {
             let is_primitive = Kind::of(&wrapper.name, wrapper.arguments).is_some();
-            if is_primitive || calls.iter().any(|(call, _)| is_call_of(call, wrapper)) {
+            if is_primitive
+                || calls
+                    .iter()
+                    .any(|(call, file)| is_call_of(call, file, wrapper))
+            {
                 return None;
             }
             // Normally the wrapper's callers are the sites to cover, but the libraries never call
@@ -164,8 +170,9 @@ pub(super) fn find(files: &[File]) -> Vec<Site> {
             // on a public function would exempt its critical sections from coverage.
             label += " (it has no shipped caller: remove `#[track_caller]`)";
         }
+        let (file, (line, column)) = (file.path.clone(), call.position);
         Some(Site {
-            place: call.place.clone(),
+            place: Place { file, line, column },
             kind,
             label,
             has_receiver: call.has_receiver,

@@ -1,11 +1,11 @@
 use std::panic::Location;
 
 use super::*;
-use crate::output::layout::assert_fits;
 
 fn coverage(files: &[(&str, &str)]) -> Coverage {
-    let file = |(name, text): &(&str, &str)| (format!("core/src/{name}"), text.to_string());
-    Coverage::of(&files.iter().map(file).collect::<Vec<_>>()).unwrap()
+    let file =
+        |(name, text): &(&str, &str)| File::parse(&format!("core/src/{name}"), text).unwrap();
+    Coverage::of(&Vec::from_iter(files.iter().map(file)))
 }
 
 /// Asserts that the scanner finds a site of the right kind on each line that ends with
@@ -47,6 +47,7 @@ fn finds_every_form_of_call() {
             Monitor::<S>::enter(&m, o, name, f); // section
             assert!(m.enter(o, "c", |s| s.a < s.b)); // section
             info!(a = %m.enter(o, "d", f)); // section
+            any!(=> f($a).lock()); // section
             changed.wait(&mut guard, None); // wait
             changed.wait_soon(&mut guard, f::<A, B>()); // wait
             cell.lock().take(); // section
@@ -145,9 +146,9 @@ fn sites_are_where_the_compiler_reports_them() {
 
 #[test]
 fn an_unreached_site_fails_a_whole_run() {
-    let source = "m.enter(o, \"vote\", |s| s.wait_checked(A, \"votes\", f))";
+    let source = "fn f() { m.enter(o, \"vote\", |s| s.wait_checked(A, \"votes\", f)) }";
     let mut coverage = coverage(&[("a.rs", source)]);
-    let [section, wait] = [3, 26].map(|column| [place("core/src/a.rs", 1, column)]);
+    let [section, wait] = [12, 35].map(|column| [place("core/src/a.rs", 1, column)]);
     coverage.add(&model("votes-3", "threads"), &section);
     coverage.add(&model("course-bank", "course"), &wait);
     assert!(coverage.row(false).passed());
@@ -162,7 +163,7 @@ fn an_unreached_site_fails_a_whole_run() {
 fn a_site_of_the_storage_needs_a_race_unless_it_opens_the_storage() {
     const FILE: &str = "core/storage/src/a.rs";
     let source = "fn open_in() { m.lock() }\nfn load()    { m.lock() }\nfn write()   { m.lock() }";
-    let mut coverage = Coverage::of(&[(FILE.into(), source.into())]).unwrap();
+    let mut coverage = Coverage::of(&[File::parse(FILE, source).unwrap()]);
     let sites = [1, 2, 3].map(|line| place(FILE, line, 18));
     coverage.add(&model("storage-workloads", "threads"), &sites);
     assert!(coverage.row(false).passed());
@@ -175,7 +176,7 @@ fn a_site_of_the_storage_needs_a_race_unless_it_opens_the_storage() {
 
 #[test]
 fn a_reached_place_that_is_no_site_fails() {
-    let mut coverage = coverage(&[("a.rs", "hidden(); m.lock()")]);
+    let mut coverage = coverage(&[("a.rs", "fn f() { hidden(); m.lock() }")]);
     coverage.add(&model("m", "threads"), &[place("verify/src/a.rs", 1, 1)]);
     assert!(coverage.row(false).passed());
     coverage.add(&model("m", "threads"), &[place("core/src/a.rs", 1, 1)]);
@@ -184,18 +185,8 @@ fn a_reached_place_that_is_no_site_fails() {
 }
 
 #[test]
-fn scans_the_checkout() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let listing = Coverage::scan(&root).unwrap().listing();
-    assert_fits(&listing);
-    for part in [
-        "section \"campaign\"",
-        "wait \"votes\"",
-        "oneshot.rs",
-        ": join ",
-    ] {
-        assert!(listing.contains(part), "no {part} in\n{listing}");
-    }
-    assert!(!listing.contains("/bin/") && !listing.contains("cow_map"));
-    Coverage::scan(&root.join("docs")).unwrap_err();
+fn only_public_methods_with_a_receiver_are_listed() {
+    let methods = public_methods(&crate::tests::root(), "Node").unwrap();
+    assert!(methods.contains("propose") && methods.contains("shutdown"));
+    assert!(!methods.contains("start") && !methods.contains("drop"));
 }

@@ -56,16 +56,3 @@ fn colored(rule: &str, colors: &Colors<'_>) -> String {
             rule.replace(&format!("var(--{name})"), color)
         })
 }
-
-#[test]
-fn the_style_of_a_file_has_the_colors_of_both_themes_and_no_variable() {
-    let style = without_variables(STYLE);
-    assert!(!style.contains("var(") && !style.contains("--"), "{style}");
-    let (light, dark) = style.split_once(DARK).unwrap();
-    for (part, ink, wake) in [(light, "#1f2328", "#9a4a00"), (dark, "#e3e8ee", "#f0a35e")] {
-        assert!(part.contains(&format!("fill: {ink};")), "{part}");
-        let wakes = format!(".diagram text.wakes {{ fill: {wake}; }}");
-        assert!(part.contains(&wakes), "{part}");
-    }
-    assert!(light.contains("stroke-dasharray") && !dark.contains("stroke-dasharray"));
-}

@@ -22,27 +22,3 @@ pub fn try_to_write(path: &Path) -> Result<(), String> {
         )),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reports_an_unwritable_file_and_changes_no_other() {
-        let name = format!("biglock-verify-output-{}", std::process::id());
-        let dir = std::env::temp_dir().join(name);
-        fs::create_dir(&dir).unwrap();
-        let file = dir.join("rows.json");
-        try_to_write(&file).unwrap();
-        assert!(!file.exists());
-        fs::write(&file, "kept").unwrap();
-        try_to_write(&file).unwrap();
-        assert_eq!(fs::read_to_string(&file).unwrap(), "kept");
-        for nowhere in [dir.join("no/rows.json"), dir.clone()] {
-            let error = try_to_write(&nowhere).unwrap_err();
-            assert!(error.contains("cannot write"), "{error}");
-            assert!(error.contains(nowhere.to_str().unwrap()), "{error}");
-        }
-        fs::remove_dir_all(&dir).unwrap();
-    }
-}

@@ -5,7 +5,9 @@ pub const COLUMNS: usize = 80;
 
 /// Returns the terminal's width, or `None` if standard output is not a terminal.
 fn terminal_width() -> Option<usize> {
-    let width = comfy_table::Table::new().width().filter(|_| !cfg!(test))?;
+    let (_, width) = console::Term::stdout()
+        .size_checked()
+        .filter(|_| !cfg!(test))?;
     Some(usize::from(width).max(COLUMNS))
 }
 
@@ -104,15 +106,6 @@ mod tests {
         assert_eq!(fold(" too-long a b", 5, 1), [" too-long", " a b"]);
         assert_eq!(fold("run `a b` now", 7, 0), ["run", "`a b`", "now"]);
         assert_eq!(wrap("a  b\n\n  c\n"), "a  b\n\n  c\n");
-    }
-
-    #[test]
-    fn a_long_command_continues_after_a_backslash() {
-        let name = "n".repeat(66);
-        assert_eq!(
-            command(&format!("cargo verify labs {name} --exact")),
-            format!("    cargo verify labs \\\n      {name} \\\n      --exact")
-        );
     }
 
     #[test]

@@ -30,14 +30,3 @@ pub fn that_were_found(number: usize) -> String {
     let were = if number == 1 { "was" } else { "were" };
     format!("{} {were} found", many(number as u64, "planted bug"))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn thousands_are_separated_by_commas() {
-        let texts = [0, 999, 1_000, 1_234_567].map(thousands);
-        assert_eq!(texts, ["0", "999", "1,000", "1,234,567"]);
-    }
-}

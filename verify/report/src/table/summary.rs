@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::terminal::{aligned, right, verdict_cell};
+use super::terminal::{aligned, left, right, verdict_cell};
 use super::{Declared, Extent, ModelRow, Topic};
 use crate::output::words::{many, that_hold, thousands};
 
@@ -20,12 +20,9 @@ pub fn is_partial(row: &ModelRow) -> bool {
 
 /// Formats the summary table, with one line per topic. `checks` gives each search's topic. A row
 /// that is not listed in `checks` is counted as a simulator test.
-pub fn topic_table(rows: &[ModelRow], checks: &[Declared]) -> String {
-    topic_table_with(rows, checks, &[])
-}
-
-/// Like [`topic_table`], but a topic does not pass if one of its searches is named in `cancelled`.
-pub fn topic_table_with(rows: &[ModelRow], checks: &[Declared], cancelled: &[String]) -> String {
+///
+/// A topic does not pass if one of its searches is named in `cancelled`.
+pub fn topic_table(rows: &[ModelRow], checks: &[Declared], cancelled: &[String]) -> String {
     let topic_of = |name: &str| {
         let check = checks.iter().find(|check| check.name == name);
         check.map_or(Topic::Simulator, |check| check.topic)
@@ -51,10 +48,10 @@ pub fn topic_table_with(rows: &[ModelRow], checks: &[Declared], cancelled: &[Str
         };
         let seconds: f64 = rows.iter().map(|row| row.seconds).sum();
         vec![
-            topic.title().into(),
+            left(topic.title()),
             right(rows.len()),
             right(thousands(total(&rows))),
-            super::rows::unit_after(total(&rows), first.unit()).into(),
+            left(super::rows::unit_after(total(&rows), first.unit())),
             verdict_cell(&result, failed == 0 && cancelled == 0),
             right(format!("{seconds:.1}")),
         ]
@@ -178,234 +175,4 @@ fn others(kinds: [(&[&ModelRow], &str, &str); 4]) -> Option<String> {
         Vec::from_iter(parts).join(", "),
     );
     (all > 0).then(|| format!("{passed} of {checks} passed: {parts}."))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::output::layout::assert_fits;
-    use crate::table::{COMPARED, NOT_COMPARED, Searched, Size, model_table};
-
-    fn row(name: &str, level: &str) -> ModelRow {
-        ModelRow {
-            searched: Searched::of(50_000, (level == "messages").then_some(30)),
-            exhausted: level != "simulation",
-            seconds: 12.3,
-            ..ModelRow::new(
-                name,
-                level,
-                &"a long property ".repeat(9),
-                "4 threads".into(),
-            )
-        }
-    }
-
-    fn declared(name: &'static str, topic: Topic) -> Declared {
-        let (size, rules) = (Size::Default, &[][..]);
-        Declared {
-            name,
-            size,
-            topic,
-            rules,
-        }
-    }
-
-    fn every_kind() -> (Vec<ModelRow>, [Declared; 6]) {
-        let checks = [
-            ("lock-a", "threads", Topic::Lock),
-            ("promises", "threads", Topic::Lock),
-            ("votes-a", "threads", Topic::Elections),
-            ("course-a", "course", Topic::Course),
-            ("checker-a", "checker", Topic::Checker),
-            (
-                "orders-joining-by-snapshot-small",
-                "messages",
-                Topic::Orders,
-            ),
-        ];
-        let mut rows = Vec::from(checks.map(|(name, level, _)| row(name, level)));
-        rows.push(row(&"long_name_".repeat(7), "simulation"));
-        (rows, checks.map(|(name, _, topic)| declared(name, topic)))
-    }
-
-    #[test]
-    fn the_summary_has_every_check_and_fits_a_screen() {
-        let (rows, checks) = every_kind();
-        let table = topic_table(&rows, &checks);
-        let checks = |line: &str| line.split(' ').find_map(|word| word.parse::<usize>().ok());
-        assert_eq!(table.lines().filter_map(checks).sum::<usize>(), rows.len());
-        let is_marked = |line: &str| line.starts_with("simulator") && line.contains("sampled");
-        assert!(table.lines().any(is_marked), "{table}");
-        let text = format!("{table}\n{}", verdict(&rows, false).join("\n"));
-        assert_fits(&table);
-        // A heading, a line for each of six topics, and three sentences.
-        assert_eq!(text.lines().count(), 10, "{text}");
-    }
-
-    #[test]
-    fn the_verdict_counts_each_check_once() {
-        let mut rows =
-            Vec::from(["threads", "course", "checker"].map(|level| row("broken", level)));
-        for row in &mut rows {
-            row.breaks("lost");
-            row.expect("lost");
-        }
-        rows.extend(every_kind().0);
-        rows[3].sizes = many(1, "thread");
-        rows[4].bounds.insert("the search stops".into(), 1);
-        for all_kinds in [false, true] {
-            let lines = verdict(&rows, all_kinds);
-            let first = |line: &String| line.split(' ').next()?.parse::<usize>().ok();
-            let sum: usize = lines.iter().filter_map(first).sum();
-            assert_eq!(sum, rows.len(), "{lines:#?}");
-        }
-    }
-
-    #[test]
-    fn a_failure_shows_in_its_topic() {
-        let mut rows = [row("udp-a", "threads"), row("udp-b", "threads")];
-        rows[1].fail("lost");
-        let checks = ["udp-a", "udp-b"].map(|name| declared(name, Topic::Transport));
-        assert!(topic_table(&rows, &checks).contains("1 FAILED"));
-        assert!(verdict(&rows, false)[0].starts_with("1 of 2 models hold"));
-    }
-
-    #[test]
-    fn a_topic_with_a_cancelled_search_does_not_pass() {
-        let (mut rows, checks) = every_kind();
-        let cancelled = [rows.remove(0).name];
-        let table = topic_table_with(&rows, &checks, &cancelled);
-        let marked = Vec::from_iter(table.lines().filter(|line| line.contains("1 cancelled")));
-        assert_eq!(marked.len(), 1, "{table}");
-        assert!(marked[0].starts_with(Topic::Lock.title()), "{table}");
-    }
-
-    #[test]
-    fn models_with_one_thread_are_counted_apart() {
-        let mut rows = ["udp-a", "udp-b", "udp-c"].map(|name| row(name, "threads"));
-        rows[0].sizes = many(1, "thread");
-        let expected = [
-            "2 of 2 models hold in every interleaving: 100,000 executions, no bound.",
-            "1 of 1 one-thread model holds in every listed case: 50,000 executions.",
-        ];
-        assert_eq!(verdict(&rows, false), expected);
-        assert_eq!(verdict(&rows[..1], false), expected[1..]);
-        assert!(model_table(&rows[..1]).contains("case list"));
-    }
-
-    #[test]
-    fn a_search_that_stops_early_is_counted_apart_with_its_limit() {
-        let mut rows = ["pairs-a", "pairs-b", "votes"].map(|name| row(name, "threads"));
-        for row in &mut rows[..2] {
-            row.bounds.insert("the search stops at a sleep".into(), 7);
-        }
-        let expected = [
-            "1 of 1 model holds in every interleaving: 50,000 executions, no bound.",
-            "2 of 2 models hold in the searched part: 100,000 executions.",
-            "    In each of them, the search stops at a sleep.",
-        ];
-        assert_eq!(verdict(&rows, false), expected);
-        assert!(verdict(&rows[1..], false)[2].starts_with("    Here, the search"));
-        rows[0].bounds.insert("time stands still".into(), 7);
-        let last = verdict(&rows, false).pop().unwrap();
-        assert_eq!(last, "    In 1 of these 2 models, time stands still.");
-        let page = crate::html::of_models(&rows, &Default::default());
-        assert!(page.contains(expected[1]) && !page.contains("without bounds"));
-        for text in [
-            page,
-            model_table(&rows),
-            serde_json::json!(rows).to_string(),
-        ] {
-            assert!(text.contains("stops at a sleep"), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_serializability_model_says_how_many_executions_it_compared() {
-        let mut rows = [row("serializable-a", "threads")];
-        assert!(!model_table(&rows).contains("compared"));
-        rows[0].goals.insert(COMPARED.into(), 20_000);
-        rows[0].bounds.insert(NOT_COMPARED.into(), 7);
-        let table = model_table(&rows);
-        let counts = "executions: 20,000 compared, 7 exempt, 29,993 already serial";
-        assert!(table.contains(counts), "{table}");
-        assert!(!is_partial(&rows[0]));
-        // The failing execution belongs to none of the three groups.
-        rows[0].fail("no serial order explains this race");
-        assert!(!model_table(&rows).contains("already serial"));
-    }
-
-    #[test]
-    fn a_model_with_a_preemption_bound_is_counted_apart() {
-        let mut rows = [row("a", "threads"), row("b", "threads")];
-        let limit = "the search samples the interleavings";
-        rows[1].bounds.insert(limit.into(), 1);
-        let expected = [
-            "1 of 1 model holds in every interleaving: 50,000 executions, no bound.",
-            "1 of 1 model holds within the stated bounds: 50,000 executions.",
-            "    Here, the search samples the interleavings.",
-        ];
-        assert_eq!(verdict(&rows, false), expected);
-    }
-
-    #[test]
-    fn each_bound_is_claimed_only_for_the_models_that_have_it() {
-        let limits = [
-            "the search samples the interleavings",
-            "the client cannot start all the threads that it wants",
-        ];
-        let rows = limits.map(|limit| ModelRow {
-            bounds: [(limit.into(), 1)].into(),
-            ..row("a", "threads")
-        });
-        let expected = [
-            "2 of 2 models hold within the stated bounds: 100,000 executions.",
-            "    In 1 of these 2 models, the client cannot start all the threads that it wants.",
-            "    In 1 of these 2 models, the search samples the interleavings.",
-        ];
-        assert_eq!(verdict(&rows, false), expected);
-    }
-
-    #[test]
-    fn only_a_limit_outside_the_design_makes_a_search_partial() {
-        let limits = [
-            "the search stops when each racing thread has ended or sleeps",
-            "the search runs from one wake-up until its callers have ended or sleep",
-            "the search of small nodes covers one phase of a scenario",
-            "the threads of a small node run in one order",
-            "a fixed sample of random scenarios runs on a small node",
-        ];
-        let mut rows = limits.map(|limit| ModelRow {
-            bounds: [(limit.into(), 1)].into(),
-            ..row("a", "threads")
-        });
-        let expected = [
-            "3 of 3 models hold in every interleaving of one phase: 150,000 executions.",
-            OUTSIDE_THE_PHASE,
-            "1 of 1 model holds in every listed case: 50,000 executions.",
-            "1 of 1 model holds in a sample: 50,000 executions.",
-        ];
-        let checks = [declared("a", Topic::Pairs)];
-        assert_eq!(verdict(&rows, false), expected);
-        assert!(topic_table(&rows, &checks).contains("passed"));
-
-        for row in &mut rows {
-            row.bounds.insert("the node yields".into(), 1);
-        }
-        let expected = [
-            "5 of 5 models hold in the searched part: 250,000 executions.",
-            "    In each of them, the node yields.",
-        ];
-        assert_eq!(verdict(&rows, false), expected);
-        assert!(topic_table(&rows, &checks).contains("in part"));
-    }
-
-    #[test]
-    fn the_full_table_fits_and_breaks_no_name() {
-        let (rows, _) = every_kind();
-        let table = model_table(&rows);
-        assert_fits(&table);
-        assert!(rows.iter().all(|row| table.contains(&row.name)));
-        assert_eq!(table.matches("property").count(), 9 * rows.len());
-    }
 }

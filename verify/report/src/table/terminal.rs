@@ -1,7 +1,7 @@
 //! Formats results as tables for the terminal. Long text goes below its row, to keep columns
 //! narrow.
 
-use comfy_table::{Attribute, Cell, CellAlignment, Color, Table, presets};
+use console::{Alignment, measure_text_width, pad_str, style};
 
 use super::{BugRow, COMPARED, Extent, ModelRow, NOT_COMPARED, Searched};
 use crate::output::layout::indented;
@@ -10,25 +10,32 @@ use crate::output::words::thousands;
 /// The maximum width of the name column. A longer name is printed on a line of its own.
 const MAX_NAME: usize = 36;
 
+/// The text of a cell, which may contain color codes, and its alignment.
+type Cell = (String, Alignment);
+
+/// The result of a check in a word or two.
+pub(crate) fn outcome(row: &ModelRow) -> &'static str {
+    match (&row.failure, &row.found) {
+        (Some(_), _) => "FAILED",
+        (None, Some(_)) => "found",
+        (None, None) if row.exhausted || row.is_sample() => Extent::of(row).label(),
+        (None, None) => "cut short",
+    }
+}
+
 /// The table of models.
 pub fn model_table(rows: &[ModelRow]) -> String {
     let cells = rows.iter().map(|row| {
-        let verdict = match (&row.failure, row.exhausted) {
-            (Some(_), _) => verdict_cell("FAILED", false),
-            (None, _) if row.found.is_some() => verdict_cell("found", true),
-            (None, _) if row.is_sample() => verdict_cell("sampled", true),
-            (None, true) => verdict_cell(Extent::of(row).label(), true),
-            (None, false) => verdict_cell("cut short", false),
-        };
+        let verdict = verdict_cell(outcome(row), row.passed());
         let name = if row.name.len() > MAX_NAME {
             ""
         } else {
             &row.name
         };
         vec![
-            Cell::new(name).add_attribute(Attribute::Bold),
+            left(style(name).bold()),
             right(thousands(row.searched.count())),
-            row.counted_unit().into(),
+            left(row.counted_unit()),
             verdict,
             right(format!("{:.1}", row.seconds)),
         ]
@@ -65,16 +72,10 @@ fn comparisons(row: &ModelRow) -> Option<String> {
 /// The table of bugs.
 pub fn bug_table(rows: &[BugRow]) -> String {
     let cells = rows.iter().map(|row| {
-        let found = match (row.passed(), row.finds) {
-            (true, true) => "found",
-            (true, false) => "not seen",
-            (false, true) => "MISSED",
-            (false, false) => "SEEN",
-        };
         vec![
-            Cell::new(&row.name).add_attribute(Attribute::Bold),
-            Cell::new(&row.level),
-            verdict_cell(found, row.passed()),
+            left(style(&row.name).bold()),
+            left(&row.level),
+            verdict_cell(row.outcome(), row.passed()),
             right(thousands(row.searched.count())),
             right(format!("{:.1}", row.seconds)),
         ]
@@ -90,22 +91,36 @@ pub fn bug_table(rows: &[BugRow]) -> String {
 /// Aligns the cells into columns, and returns the header line followed by one line per row. A
 /// column with an empty heading holds the units for the previous column, so it gets less padding.
 pub(super) fn aligned(header: &[&str], rows: impl Iterator<Item = Vec<Cell>>) -> Vec<String> {
-    let mut table = Table::new();
-    table
-        .load_style(presets::NOTHING)
-        .set_header(header)
-        .add_rows(rows);
-    for (at, column) in table.column_iter_mut().enumerate() {
-        let gap = if header[at].is_empty() { 1 } else { 2 };
-        column.set_padding((if at == 0 { 0 } else { gap }, 0));
+    let mut table = vec![Vec::from_iter(header.iter().map(left))];
+    table.extend(rows);
+    let mut lines = vec![String::new(); table.len()];
+    for (at, heading) in header.iter().enumerate() {
+        let width = table.iter().map(|row| measure_text_width(&row[at].0)).max();
+        let gap = match (at, *heading) {
+            (0, _) => "",
+            (_, "") => " ",
+            _ => "  ",
+        };
+        for (line, row) in lines.iter_mut().zip(&table) {
+            let (text, alignment) = &row[at];
+            line.extend([gap, &pad_str(text, width.unwrap_or(0), *alignment, None)]);
+        }
     }
-    table.lines().map(|line| line.trim_end().into()).collect()
+    lines.iter().map(|line| line.trim_end().into()).collect()
 }
 
 pub(super) fn verdict_cell(text: &str, is_good: bool) -> Cell {
-    Cell::new(text).fg(if is_good { Color::Green } else { Color::Red })
+    left(if is_good {
+        style(text).green()
+    } else {
+        style(text).red()
+    })
+}
+
+pub(super) fn left(text: impl ToString) -> Cell {
+    (text.to_string(), Alignment::Left)
 }
 
 pub(super) fn right(text: impl ToString) -> Cell {
-    Cell::new(text).set_alignment(CellAlignment::Right)
+    (text.to_string(), Alignment::Right)
 }

@@ -66,8 +66,8 @@ pub fn cores() -> usize {
     thread::available_parallelism().map_or(1, NonZero::get)
 }
 
-/// Runs `job` once for each of `names`, on up to `at_once` threads, and shows the progress. Jobs
-/// with the largest `size` start first. The results are returned in the order of `names`.
+/// Runs `job` once for each of `names`, on up to `at_once` threads, and shows the progress. The
+/// results are returned in the order of `names`.
 ///
 /// `job` receives the worker's number, its own index in `names`, and a progress callback.
 /// `finished` returns the line to print when a job ends, or an empty string to print nothing.
@@ -75,19 +75,11 @@ pub fn spread<R: Send>(
     names: &[&str],
     at_once: usize,
     unit: &str,
-    size: impl Fn(usize) -> u64,
     job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
     finished: impl Fn(&R) -> String + Sync,
 ) -> Vec<R> {
-    let mut order: Vec<usize> = (0..names.len()).collect();
-    order.sort_by_key(|&at| std::cmp::Reverse(size(at)));
-    let waiting = Mutex::new(order.into_iter());
-    let next = |_| {
-        waiting
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .next()
-    };
+    let started = AtomicUsize::new(0);
+    let next = |_| Some(started.fetch_add(1, Relaxed)).filter(|&at| at < names.len());
     spread_in_order(names, at_once, unit, next, job, finished)
 }
 
@@ -282,54 +274,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_jobs_start_first_and_results_keep_their_order() {
-        let begun = std::sync::Mutex::new(Vec::new());
-        let job = |_, at: usize, _: &dyn Fn(u64)| {
-            begun.lock().unwrap().push(at);
-            at
-        };
-        let sizes = [5, 9, 1, 9];
-        let names = ["a", "b", "c", "d"];
-        let results = spread(&names, 1, "steps", |at| sizes[at], job, |_| String::new());
-        assert_eq!(results, [0, 1, 2, 3]);
-        assert_eq!(*begun.lock().unwrap(), [1, 3, 0, 2]);
-    }
-
-    #[test]
-    fn the_progress_follows_the_costs_if_there_are_any() {
-        for (costs, share) in [(Some(&[90, 9, 1][..]), "[about 90%]"), (None, "[1/3]")] {
-            let screen = Screen::new(&["a", "b", "c"], "steps", costs);
-            screen.end(0, &screen.begin("a"), "");
-            assert!(
-                screen.reminder().starts_with(share),
-                "{}",
-                screen.reminder()
-            );
-        }
-    }
-
-    #[test]
     fn a_thread_keeps_no_progress_bar_after_its_job() {
         let has_line = || OWN_LINE.with_borrow(Option::is_some);
         let finished = |_: &bool| {
             assert!(!has_line());
             String::new()
         };
-        let during = spread(&["a"], 1, "steps", |_| 0, |_, _, _| has_line(), finished);
+        let during = spread(&["a"], 1, "steps", |_, _, _| has_line(), finished);
         assert_eq!(during, [true]);
 
         let line = ProgressBar::hidden();
         let failing_job = AssertUnwindSafe(|| with_own_line(&line, || panic!("the job fails")));
         assert!(catch_unwind(failing_job).is_err());
         assert!(!has_line());
-    }
-
-    #[test]
-    fn a_job_names_its_activity_while_that_lasts() {
-        let screen = Screen::new(&["a"], "steps", None);
-        let job = || with_activity("compiling", || screen.reminder());
-        let during = with_own_line(&screen.begin("a"), job);
-        assert!(during.ends_with("running: a (compiling)"), "{during}");
-        assert!(screen.reminder().ends_with("running: a"));
     }
 }

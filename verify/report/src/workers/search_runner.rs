@@ -1,35 +1,13 @@
-//! Runs searches, and converts the result of each child process into a row of the result table.
+//! Converts the result of each child process into a row of the result table.
 
-use super::{Ended, WorkerMessage, spread};
+use super::{Ended, WorkerMessage};
 use crate::output::layout;
 use crate::output::words::thousands;
-use crate::table::{Extent, Failure, ModelRow, Searched, failures};
-
-/// Whether the row counts executions, as a loom model does. An explicit-state search counts states.
-pub fn is_of_threads(row: &ModelRow) -> bool {
-    matches!(row.searched, Searched::Executions { .. })
-}
-
-/// Runs up to `at_once` searches at a time and shows their progress. Searches with the largest
-/// `size` start first. `run` performs the search with the given index and returns its row.
-pub fn run_all(
-    names: &[&str],
-    at_once: usize,
-    unit: &str,
-    size: impl Fn(usize) -> u64,
-    run: impl Fn(usize, &dyn Fn(u64)) -> ModelRow + Sync,
-) -> Vec<ModelRow> {
-    let job = |_, at: usize, progress: &dyn Fn(u64)| run(at, progress);
-    spread(names, at_once, unit, size, job, finished_line)
-}
+use crate::table::{Failure, ModelRow, Searched, failures, outcome};
 
 /// Formats the progress line that is printed when a check finishes.
 pub(super) fn finished_line(row: &ModelRow) -> String {
-    let verdict = match (row.passed(), &row.found) {
-        (false, _) => "FAILED",
-        (true, Some(_)) => "found",
-        (true, None) => Extent::of(row).label(),
-    };
+    let verdict = outcome(row);
     let (count, unit) = (thousands(row.searched.count()), row.counted_unit());
     format!(
         "{}: {count} {unit}, {verdict}, {:.1} s",
@@ -97,6 +75,3 @@ pub fn print_diagrams(rows: &[ModelRow], show: bool) {
         }
     }
 }
-
-#[doc(hidden)]
-pub use print_diagrams as print_pictures;

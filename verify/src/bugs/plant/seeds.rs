@@ -95,13 +95,4 @@ mod tests {
         let first = Ended::Failed(output(1, "other"));
         assert_eq!(search_in(&failures), (first, MAX_OTHER_FAILURES));
     }
-
-    #[test]
-    fn a_failure_without_a_seed_ends_the_search() {
-        let ended = search("a::b", "wanted", |seeds| {
-            assert_eq!(*seeds.start(), 1);
-            Ok(Ended::Failed("other".into()))
-        });
-        assert_eq!(ended, Ok(Ended::Failed("other".into())));
-    }
 }

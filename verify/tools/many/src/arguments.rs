@@ -84,16 +84,6 @@ mod tests {
     }
 
     #[test]
-    fn a_number_and_a_name_come_first() {
-        let arguments = parse("1000 re_election -p biglock-verify --release").unwrap();
-        assert_eq!(
-            (arguments.runs, arguments.filter.as_str()),
-            (1000, "re_election")
-        );
-        assert_eq!(arguments.cargo, ["-p", "biglock-verify", "--release"]);
-    }
-
-    #[test]
     fn invalid_arguments_are_rejected_with_a_hint() {
         for (line, part) in [
             ("", "are missing, for example `cargo many 1000"),

@@ -7,9 +7,7 @@ cfg_select! {
     unix => {
         mod arguments;
         mod command;
-        mod processes;
         mod programs;
-        mod progress;
         mod runs;
 
         fn main() -> ExitCode {

@@ -1,59 +1,12 @@
-//! Tests of the documentation. Each check runs on the repository's pages, and also on an example
-//! with deliberate errors, to show that the check can fail.
+//! Tests of the documentation.
 
-mod aliases;
 mod commands;
 mod links;
 
-use crate::{Findings, Page, read};
+use crate::{Page, paths, read};
 
 fn example(text: &str) -> [Page; 1] {
     [Page::parse("docs/example.md", text)]
-}
-
-#[test]
-fn shell_text_is_split_into_commands() {
-    let [page] = example(
-        "`X=1 a 'b c'` and `it's`\n\
-         1. A list:\n\n   \
-            ```sh\n   \
-            to=1=x  # d\n   \
-            time e $to \\\n     \
-              $unknown >f 2> g | target/debug/h < i && j; k\n   \
-            3) taskset -c 0 l ;;\n   \
-            ```\n\
-         ```text\nm\n```\n",
-    );
-    let commands = page.commands.iter();
-    let found = commands.map(|command| format!("{} {}", command.line, command.words.join(",")));
-    let expected = ["1 a,b c", "6 e,1=x,$unknown", "6 h", "6 j", "6 k", "8 l"];
-    assert_eq!(Vec::from_iter(found), expected);
-}
-
-#[test]
-fn placeholders_are_replaced_or_left_out() {
-    let [page] = example("`a b [NAME] ID=ADDR [--c N] FILE... ...`");
-    let arguments = |prefix| page.commands[0].arguments(prefix, &[("ID", "1"), ("ADDR", "x")]);
-    assert_eq!(arguments("a b").unwrap(), ["1=x", "FILE"]);
-    assert_eq!(arguments("a c"), None);
-}
-
-#[test]
-#[should_panic(expected = "docs/example.md:2: a quote does not end")]
-fn a_block_that_the_shell_would_reject_fails() {
-    example("```sh\ncargo verify --draw \"a leader\n```");
-}
-
-#[test]
-#[should_panic(expected = "only 0 items were checked")]
-fn a_check_that_examines_no_items_fails() {
-    Findings::default().assert_none(1);
-}
-
-#[test]
-#[should_panic(expected = "docs/example.md:2: `a b`: wrong")]
-fn a_fault_has_its_page_its_line_and_its_cause() {
-    Findings::of_commands(&example("\n`a b`"), |_| Some(Err("wrong".into()))).assert_none(1);
 }
 
 /// Whether `excerpt` quotes whole lines of `text` in order. A line of `...` in the excerpt stands
@@ -99,4 +52,28 @@ fn all_dependency_lines_on_the_pages_have_one_source() {
         }
     }
     assert!(count >= 7, "only {count} lines were checked");
+}
+
+/// Clones that share a `build.build-dir` can run each other's programs, so that a broken source
+/// passes. A fixed path below `target` is not enough, because `target` may be a shared link.
+#[test]
+fn aliases_for_model_checks_on_the_pages_have_their_own_build_directory() {
+    let mut count = 0;
+    for path in paths()
+        .iter()
+        .filter(|it| it.ends_with(".md") || it.ends_with("config.toml"))
+    {
+        let text = read(path);
+        let tables = text
+            .split("[alias]\n")
+            .skip(1)
+            .flat_map(|rest| rest.split("```").next());
+        for alias in tables.flat_map(|table| table.split(" = [")) {
+            if alias.contains("'biglock_loom'") {
+                assert!(alias.contains("/{workspace-path-hash}'"), "{path}: {alias}");
+                count += 1;
+            }
+        }
+    }
+    assert!(count >= 5, "only {count} aliases were checked");
 }

@@ -2,11 +2,10 @@
 
 use super::*;
 
-/// A diff of a file that no source has, with wrong numbers. `|` separates the lines of a hunk.
+/// A diff without paths or line numbers. `|` separates the lines of a hunk.
 fn diff(hunks: &[&str]) -> String {
-    let hunk = |hunk: &&str| format!("@@ -1,1 +1,1 @@\n{}\n", hunk.replace('|', "\n"));
-    let hunks: String = hunks.iter().map(hunk).collect();
-    format!("diff --git a/former.rs b/former.rs\n--- a/former.rs\n+++ b/former.rs\n{hunks}")
+    let hunk = |hunk: &&str| format!("@@\n{}\n", hunk.replace('|', "\n"));
+    hunks.iter().map(hunk).collect()
 }
 
 /// Applies the hunks to the files `0.rs`, `1.rs` and so on. Returns `path: content` for each
@@ -97,26 +96,6 @@ fn ambiguity_is_an_error_with_the_places_and_the_remedy() {
     // A bracket alone decides nothing.
     assert_refused(&hunk, &["x();|b();|}", "y();|z();|b();"], &parts);
     assert_refused(&hunk, &["b();"; 10], &["7.rs:1, and 2 more"]);
-}
-
-#[test]
-fn the_path_does_not_decide() {
-    let files = ["former.rs", "other.rs"].map(|path| (path.into(), "b();\n".into()));
-    let error = apply(&diff(&["-b();"]), &Source::of(files)).unwrap_err();
-    assert!(error.contains("former.rs:1, other.rs:1"), "{error}");
-}
-
-#[test]
-fn tests_and_examples_are_not_searched() {
-    let files = [
-        "p/tests/a.rs",
-        "p/src/tests.rs",
-        "p/examples/a.rs",
-        "p/src/a.rs",
-    ];
-    let source = Source::of(files.map(|path| (path.into(), "b();\n".into())));
-    let planted = apply(&diff(&["-b();"]), &source).unwrap();
-    assert_eq!(planted, [("p/src/a.rs".into(), String::new())]);
 }
 
 #[test]

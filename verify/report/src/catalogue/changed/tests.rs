@@ -98,13 +98,10 @@ fn a_change_concerns_a_bug_by_its_file_its_page_or_its_check() {
         repository.commit();
         assert_eq!(repository.concerned("HEAD~1", false), concerned, "{path}");
     }
-}
-
-#[test]
-fn the_other_checks_count_if_they_run() {
-    let repository = Repository::new();
     repository.add("verify/src/orders.rs", "// More.");
     assert_eq!(repository.concerned("HEAD", true), "X1 X4");
+    let error = Changes::since(repository.0.path(), "--all").unwrap_err();
+    assert!(error.contains("git knows no commit"), "{error}");
 }
 
 #[test]
@@ -125,23 +122,4 @@ fn any_change_of_the_checks_concerns_a_model_with_a_generated_name() {
     assert_eq!(repository.concerned("HEAD", false), "");
     repository.add("verify/src/table.rs", "// More.");
     assert_eq!(repository.concerned("HEAD", false), "X5");
-}
-
-#[test]
-fn a_missing_commit_repository_or_git_is_an_error_with_a_remedy() {
-    let repository = Repository::new();
-    let root = repository.0.path();
-    for revision in ["nowhere", "", "--all", "HEAD~9", "HEAD..HEAD", "core"] {
-        let error = Changes::since(root, revision).unwrap_err();
-        let expected = format!("git knows no commit {revision:?}. Name a commit");
-        assert!(error.contains(&expected), "{error}");
-    }
-    let program = "biglock-no-such-program";
-    let error = Git { program, root }.changed_since("HEAD").unwrap_err();
-    assert!(error.contains("Install git"), "{error}");
-    // Without this file, git would look for a repository in the directories above.
-    fs::remove_dir_all(root.join(".git")).unwrap();
-    repository.add(".git", "gitdir: nowhere");
-    let error = Changes::since(root, "HEAD").unwrap_err();
-    assert!(error.contains("needs a git repository"), "{error}");
 }

@@ -1,8 +1,7 @@
 //! These tests run the two helpers below as if they were tests of another package.
 
-use std::env;
-use std::sync::mpsc::channel;
-use std::thread;
+use std::path::Path;
+use std::{env, thread};
 
 use super::*;
 
@@ -35,51 +34,29 @@ fn helper(name: &str) -> Test {
     }
 }
 
+/// The cases share one test, because a signal reaches every `repeat` in this process.
 #[test]
-fn all_runs_pass_or_the_first_failure_is_reported() {
-    let tests = [helper("helper_that_fails_in_run_7")];
-    let mut shown = 0;
-    let ended = repeat(&tests, 6, channel(), |passed| shown = passed);
-    assert_eq!((ended, shown), (Ok(Ended::Passed(6)), 6));
+fn the_runs_end_when_all_have_passed_or_one_fails_or_a_signal_arrives() {
+    let tests = [
+        helper("helper_that_fails_in_run_7"),
+        helper("helper_that_never_ends"),
+    ];
+    let mut passed = 0;
+    let ended = repeat(&tests[..1], 6, |_| passed += 1);
+    assert!(matches!(ended, Ok(Ended::Passed)) && passed == 6);
 
-    let ended = repeat(&tests, 1000, channel(), |_| {}).unwrap();
-    let Ended::Failed {
-        test: 0,
-        run: 7,
-        passed,
-        output,
-    } = ended
-    else {
-        panic!("{ended:?}");
+    let Ok(Ended::Failed(run)) = repeat(&tests[..1], 1000, |_| ()) else {
+        panic!("no run has failed");
     };
-    // Runs are parallel, so some later runs may have passed before run 7 failed.
-    assert!(passed < 900, "the runs continue after the failure");
-    let output = String::from_utf8_lossy(&output).into_owned();
-    assert!(output.contains("it is run 7"), "{output}");
-}
+    let output = fs::read_to_string(&run.output).unwrap();
+    assert!(
+        run.number == 7 && output.contains("it is run 7"),
+        "{output}"
+    );
+    drop(run);
 
-/// The test would not end if the processes were left running.
-#[test]
-fn a_signal_kills_the_tests_that_run() {
-    let tests = [helper("helper_that_never_ends")];
-    let (sender, events) = channel();
-    let signals = sender.clone();
-    let interrupt = move |_| drop(signals.send(Event::Interrupted(2)));
-    let ended = repeat(&tests, 1000, (sender, events), interrupt).unwrap();
-    let Ended::Interrupted {
-        signal: 2,
-        passed: 0,
-        ..
-    } = ended
-    else {
-        panic!("{ended:?}");
-    };
-}
-
-#[test]
-fn a_program_that_does_not_exist_is_named() {
-    let mut test = helper("any");
-    test.program = "/does/not/exist".into();
-    let why = repeat(&[test], 1, channel(), |_| {}).unwrap_err();
-    assert!(why.starts_with("runs::tests::any cannot run: "), "{why}");
+    // Dropping the interrupted run would never return if it did not kill the test.
+    let interrupt = |_: &Test| signal_hook::low_level::raise(SIGHUP).unwrap();
+    let ended = repeat(&tests, 1, interrupt);
+    assert!(matches!(ended, Ok(Ended::Interrupted(SIGHUP, running)) if running.len() == 1));
 }

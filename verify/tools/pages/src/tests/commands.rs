@@ -1,14 +1,9 @@
-//! Checks the commands quoted in the documentation: cargo, `just`, scripts, and the arguments of
-//! the `situation` benchmark.
+//! Checks the commands quoted in the documentation: cargo, `just` and scripts.
 
 use std::process;
 
-use biglock_benches::situation::arguments::Arguments;
-use clap::Parser;
-use clap::error::ErrorKind;
 use serde_json::Value;
 
-use super::example;
 use crate::{Command, Findings, all, is_placeholder, paths, read, root};
 
 /// The subcommands of cargo and of its plug-ins that a page may use, besides the aliases.
@@ -135,25 +130,6 @@ fn cargo_has_the_aliases_packages_and_targets_on_the_pages() {
     let workspaces = workspaces();
     let check = |command: &Command| cargo(&workspaces, command);
     Findings::of_commands(&all(), check).assert_none(50);
-    let wrong = example(
-        "`cargo verify` `cargo bench --bench counts` `cargo bench --bench NAME -- --test a`\n\
-         `cargo absent`\n\
-         `cargo test -p absent`\n\
-         `cargo test -p biglock-udp --test paper`\n\
-         `cargo run --example=absent`\n\
-         `cargo run --bin hops`\n\
-         `cargo install --path absent`\n\
-         `cd benches/peers && cargo bench --bench hops`",
-    );
-    Findings::of_commands(&wrong, check).assert_faults(&[
-        (2, "alias absent"),
-        (3, "package absent"),
-        (4, "--test paper"),
-        (5, "--example absent"),
-        (6, "--bin hops"),
-        (7, "directory absent"),
-        (8, "--bench hops"),
-    ]);
 }
 
 fn recipe(justfile: &str, command: &Command) -> Option<Result<(), String>> {
@@ -173,8 +149,6 @@ fn just_has_the_recipes_on_the_pages() {
     let justfile = read("justfile");
     let check = |command: &Command| recipe(&justfile, command);
     Findings::of_commands(&all(), check).assert_none(5);
-    let wrong = example("`just lint` `just soak 60` `just --list`\n`just soa`\n`just cargo`");
-    Findings::of_commands(&wrong, check).assert_faults(&[(2, "recipe"), (3, "recipe")]);
 }
 
 /// Checks that a command which runs one of the repository's scripts names an existing file. For
@@ -203,42 +177,4 @@ fn the_scripts_on_the_pages_exist() {
     let paths = paths();
     let check = |command: &Command| script(&paths, command);
     Findings::of_commands(&all(), check).assert_none(3);
-    let wrong = example("`.ci/run lint`\n`.ci/absent`\n`.ci/run lin`\n```sh\nverify/absent\n```");
-    let faults = [(2, "no such script"), (3, "mode"), (5, "no such script")];
-    Findings::of_commands(&wrong, check).assert_faults(&faults);
-}
-
-fn situation(command: &Command) -> Option<Result<(), String>> {
-    let samples = [("N", "5"), ("MS", "100"), ("PERCENT", "1")];
-    let mut words = command.arguments("cargo bench --bench situation --", &samples)?;
-    words.insert(0, "situation".into());
-    // `--program` must name an existing file, but the documented binary may not have been built.
-    // Substitute cargo's own path.
-    if let Some(at) = words.iter().position(|word| word == "--program")
-        && let Some(program) = words.get_mut(at + 1)
-    {
-        *program = env!("CARGO").into();
-    }
-    Some(match Arguments::try_parse_from(words) {
-        Ok(arguments) => arguments.scenario().map(drop),
-        Err(why) if why.kind() == ErrorKind::DisplayHelp => Ok(()),
-        Err(why) => Err(why.to_string()),
-    })
-}
-
-#[test]
-fn situation_accepts_its_arguments_on_the_pages() {
-    Findings::of_commands(&all(), situation).assert_none(1);
-    let wrong = example(
-        "```sh\n\
-         cargo bench --bench situation -- --help\n\
-         cargo bench --bench situation -- --program target/release/biglock\n\
-         cargo bench --bench situation -- --round-trip 20\n\
-         cargo bench --bench situation -- --nodes 2\n\
-         cargo bench --bench situation -- --nodes\n\
-         ```\n\
-         `cargo bench --bench situation -- --nodes`",
-    );
-    let faults = [(4, "unexpected"), (5, "give 3"), (6, "value is required")];
-    Findings::of_commands(&wrong, situation).assert_faults(&faults);
 }

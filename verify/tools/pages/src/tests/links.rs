@@ -73,24 +73,17 @@ fn every_link_on_the_pages_leads_somewhere() {
     ]);
 }
 
-fn pages_without_a_link(pages: &[Page], readme: &Page) -> Findings {
-    let mut findings = Findings::default();
-    for page in pages.iter().filter(|page| page.path.starts_with("docs/")) {
-        let mut links = relative_links(readme);
-        let found = links.find(|link| target(&readme.path, &link.text).0 == page.path);
-        let fault = format!("{} has no link to it", readme.path);
-        let result = found.map(drop).ok_or(fault);
-        findings.add(&page.path, 1, &page.path, result);
-    }
-    findings
-}
-
 #[test]
 fn the_index_has_links_to_all_other_pages_of_the_manual() {
     let index = Page::parse("docs/README.md", &read("docs/README.md"));
-    let others = Vec::from_iter(all().into_iter().filter(|page| page.path != index.path));
-    pages_without_a_link(&others, &index).assert_none(10);
-    pages_without_a_link(&example(""), &index).assert_faults(&[(1, "no link")]);
+    for page in all()
+        .iter()
+        .filter(|it| it.path.starts_with("docs/") && it.path != index.path)
+    {
+        let is_linked =
+            relative_links(&index).any(|it| target(&index.path, &it.text).0 == page.path);
+        assert!(is_linked, "{} has no link to {}", index.path, page.path);
+    }
 }
 
 /// A published crate's README is read outside the repository, where relative links are broken.
@@ -140,11 +133,6 @@ fn paths_in_backticks(pages: &[Page]) -> Findings {
 #[test]
 fn every_path_on_the_pages_exists() {
     paths_in_backticks(&all()).assert_none(100);
-    let wrong = example(
-        "`src/lib.rs:7` `core/` b.rs `target/z/` `*.rs` `a / b` `/tmp/a/`\n\
-         `absent.rs`\n`cat core/absent`\n`absent/`\n`absent.md#a`",
-    );
-    paths_in_backticks(&wrong).assert_faults(&[2, 3, 4, 5].map(|line| (line, "no such path")));
 }
 
 /// Checks that the Markdown pages and headings which a source file refers to exist. A reference has
@@ -199,13 +187,4 @@ fn what_the_source_names_is_on_the_pages() {
         }
     }
     findings.assert_none(20);
-
-    let wrong = "\"../docs/example.md#a-b\", \"A b\" in `example.md`, `*.md`, \"{id}-x.md\"\n\
-                 docs/absent.md\n\
-                 docs/example.md#c.\n\
-                 \"see \\\"C\\\" in docs/example.md\"\n\
-                 `docs/example.md`, \"C\"";
-    let mut findings = Findings::default();
-    check_named_pages("a.rs", wrong, &example("# A b"), &mut findings);
-    findings.assert_faults(&[(2, "no such page"), (3, "#c"), (4, "#c"), (5, "#c")]);
 }

@@ -44,20 +44,6 @@ fn finished(supervisor: &Supervisor, checks: &[Planned]) -> Vec<String> {
 }
 
 #[test]
-fn each_failure_is_printed_at_once_with_its_command() {
-    let (supervisor, printed) = supervisor("");
-    for (name, message, shown) in [
-        ("a", "two leaders", "two leaders"),
-        ("b", "1\n2\n3\n4\n5\n6", "1\n    2\n    3\n    4\n    ..."),
-    ] {
-        supervisor.run(&fails(name, message), &|_| (), &|| false);
-        let repeat = format!("To repeat it:\n    cargo verify {name} --exact");
-        let expected = format!("FAILED: {name}\n    execution 7: {shown}\n{repeat}");
-        assert_eq!(Vec::from_iter(printed.try_iter()), [expected]);
-    }
-}
-
-#[test]
 fn without_an_unexpected_failure_a_grown_search_is_named_once_and_finishes() {
     let (supervisor, printed) = supervisor("grown 2000");
     let mut lesson = fails("lesson", "two leaders");
@@ -97,13 +83,4 @@ fn a_failure_cancels_a_running_search_that_grew_earlier() {
         let text = printed.try_recv().unwrap();
         assert!(text.starts_with(start), "{text}");
     }
-}
-
-#[test]
-fn fail_fast_still_stops_a_search_that_has_not_grown() {
-    let (supervisor, _printed) = supervisor("a 10");
-    let checks = [reaches("a", 10), fails("b", "two leaders")];
-    let outcomes = Batch::new(true, true).run_with(&checks, 1, Some(&supervisor));
-    assert_eq!(outcomes.len(), 1);
-    assert!(supervisor.into_cancelled().is_empty());
 }
