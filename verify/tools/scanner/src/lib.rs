@@ -10,9 +10,9 @@ use walkdir::{DirEntry, WalkDir};
 
 pub use calls::{Call, File, Wrapper};
 
-/// Lists the files below `dir` with one of these extensions, sorted by name. Skips Cargo's `target`,
-/// and hidden entries, which may be unreadable: macOS's `._a.rs` is binary, and Emacs's `.#a.rs` is
-/// a dangling symlink.
+/// Lists the files below `dir` with one of these extensions, sorted by name. Skips Cargo's
+/// `target`, and hidden entries, which may be unreadable: macOS's `._a.rs` is binary, and Emacs's
+/// `.#a.rs` is a dangling symlink.
 ///
 /// # Errors
 /// If a directory cannot be read.
