@@ -10,7 +10,8 @@
 //!   (`awaits_winner`).
 //!
 //! Calls to `events::…` are hooks for the extensions, and can be skipped on a first reading. If a
-//! hook returns a value, its documentation says what that value normally is.
+//! hook returns a value, its documentation says what that value normally is. A few public
+//! functions, such as `receive`, are in `extensions/entry_points.rs`, and call this code.
 
 pub(crate) mod durability;
 pub(crate) mod election;

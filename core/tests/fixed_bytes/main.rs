@@ -1,6 +1,7 @@
 //! The bytes and the JSON that each release wrote, for every public type that can be serialised.
 
 mod batch;
+mod extensions;
 
 use biglock::kv::{Command, Reply};
 use biglock::node::{

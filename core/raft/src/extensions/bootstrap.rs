@@ -28,13 +28,11 @@
 
 use biglock_base::Time;
 
+use crate::message::wire::{self, Meaning};
 use crate::{
     BadChange, Body, ChangeRefused, Members, Message, NodeId, ProposalRefused, Raft, Refusal,
     StepContext, Term, VoteResult, WriteId,
 };
-
-/// The bits of a pre-vote's attempt ID that hold the hash of the member IDs. The rest is random.
-const HASH_BITS: u64 = u64::MAX << 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(super) struct Bootstrap {
@@ -50,15 +48,6 @@ impl Bootstrap {
     pub(super) fn is_guarded(&self) -> bool {
         self.is_guarded
     }
-}
-
-/// Hashes a list of node IDs. Nodes of different releases compare the result, so it must not
-/// change.
-pub(super) fn hash_of(ids: impl Iterator<Item = NodeId>) -> u64 {
-    ids.fold(u64::MAX, |hash, NodeId(id)| {
-        let hash = (hash ^ id).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        (hash ^ (hash >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9)
-    })
 }
 
 impl Raft {
@@ -85,14 +74,6 @@ impl Raft {
     /// Whether this is an initial member that has no record of any vote.
     pub(super) fn is_bootstrapping(&self) -> bool {
         self.is_empty_and_guarded() && self.term() == Term(0) && !self.members().is_empty()
-    }
-
-    /// Turns a random number into the attempt ID of a pre-vote.
-    pub(super) fn attempt_from(&self, random: u64) -> u64 {
-        if !self.is_empty_and_guarded() {
-            return random;
-        }
-        (hash_of(self.members().ids()) & HASH_BITS) | (random & !HASH_BITS)
     }
 
     /// Records whether `message` shows a new initial member that a cluster exists. This also covers
@@ -125,17 +106,17 @@ impl Raft {
     /// Some pre-votes are answered here instead, in the candidate's term. The protocol would adopt
     /// that term, after which an initial member could no longer tell that it has never voted.
     #[cold]
-    pub(super) fn passes_empty_log(&mut self, message: &Message) -> bool {
+    pub(super) fn passes_empty_log(&mut self, message: &Message, meaning: &Meaning) -> bool {
         let joins = self.members().is_empty();
+        let has_other_members = matches!(*meaning, Meaning::PreVote { members_hash: Some(hash), .. }
+            if hash != wire::members_hash(self.members()));
         let (attempt, answer) = match message.body {
             Body::PreVote { attempt, .. } if joins => {
                 (attempt, VoteResult::Refused(Refusal::Joining))
             }
             Body::RequestVote { .. } if joins => return false,
             _ if self.witness_of_loss().is_some() => return false,
-            Body::PreVote { attempt, last }
-                if last.index == 0 && self.attempt_from(attempt) != attempt =>
-            {
+            Body::PreVote { attempt, .. } if has_other_members => {
                 (attempt, VoteResult::Refused(Refusal::OtherMembers))
             }
             _ if !self.is_bootstrapping() => return true,

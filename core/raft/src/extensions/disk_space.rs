@@ -17,10 +17,6 @@ use biglock_base::Time;
 
 use crate::{Body, Entry, Message, NodeId, Raft};
 
-/// The reserved read ID of a report, which is a ReadIndex reply on the wire, like the notices in
-/// [`marks`](super::marks).
-const REPORT: u64 = u64::MAX - 4;
-
 /// How many more bytes of entries a node can take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct UsableSpace {
@@ -36,23 +32,6 @@ impl UsableSpace {
         left: u64::MAX,
         ceiling: u64::MAX,
     };
-
-    /// Packs both sizes into one number, in KiB.
-    fn to_index(self) -> u64 {
-        let [left, ceiling] = [self.left, self.ceiling].map(|it| (it >> 10).min(u32::MAX.into()));
-        ceiling << 32 | left
-    }
-
-    fn from_index(index: u64) -> UsableSpace {
-        let [left, ceiling] = [u64::from(index as u32), index >> 32].map(|it| it << 10);
-        UsableSpace { left, ceiling }
-    }
-
-    /// The message that reports this space.
-    pub fn into_body(self) -> Body {
-        let (read, index) = (REPORT, Some(self.to_index()));
-        Body::ReadIndexReply { read, index }
-    }
 }
 
 /// Why a leader should not append a command that adds data.
@@ -245,34 +224,27 @@ impl Raft {
         self.check_reserve(0);
     }
 
-    /// Records `message` if it is a report. If it comes from the leader, checks that its new
-    /// entries fit, and sends this node's own report if that is due.
+    /// If `message` comes from the leader, checks that its new entries fit, and sends this node's
+    /// own report if that is due.
     #[cfg_attr(not(debug_assertions), inline)]
     pub(super) fn exchange_space(&mut self, now: Time, message: &Message) {
-        match message.body {
-            Body::AppendEntries { .. } | Body::InstallSnapshot { .. }
-                if self.is_low(self.space()) =>
+        if let Body::AppendEntries { .. } | Body::InstallSnapshot { .. } = message.body
+            && self.is_low(self.space())
+        {
+            if let Body::AppendEntries { prev, entries, .. } = &message.body
+                && let Some(known) = self.log.last().index.checked_sub(prev.index)
             {
-                if let Body::AppendEntries { prev, entries, .. } = &message.body
-                    && let Some(known) = self.log.last().index.checked_sub(prev.index)
-                {
-                    let new = entries.iter().skip(known as usize);
-                    let sizes = new.map(|it| (Entry::OVERHEAD + it.payload.size()) as u64);
-                    self.check_reserve(sizes.sum());
-                }
-                if let Some(tracker) = &mut self.ext.disk_space
-                    && tracker.next_report <= now
-                {
-                    // Half an interval, so that a heartbeat which is early gets a report too.
-                    tracker.next_report = now + self.settings.heartbeat / 2;
-                    self.report_space(message.from);
-                }
+                let new = entries.iter().skip(known as usize);
+                let sizes = new.map(|it| (Entry::OVERHEAD + it.payload.size()) as u64);
+                self.check_reserve(sizes.sum());
             }
-            Body::ReadIndexReply {
-                read: REPORT,
-                index: Some(index),
-            } => self.record_report(now, message.from, UsableSpace::from_index(index)),
-            _ => {}
+            if let Some(tracker) = &mut self.ext.disk_space
+                && tracker.next_report <= now
+            {
+                // Half an interval, so that a heartbeat which is early gets a report too.
+                tracker.next_report = now + self.settings.heartbeat / 2;
+                self.report_space(message.from);
+            }
         }
     }
 
@@ -283,7 +255,7 @@ impl Raft {
         }
     }
 
-    fn record_report(&mut self, now: Time, from: NodeId, mut space: UsableSpace) {
+    pub(super) fn record_report(&mut self, now: Time, from: NodeId, mut space: UsableSpace) {
         if !self.members().contains(from) {
             return;
         }
@@ -294,12 +266,5 @@ impl Raft {
         if let Some(tracker) = &mut self.ext.disk_space {
             tracker.reports.insert(from, (space, now));
         }
-    }
-}
-
-impl Body {
-    /// Whether this message only reports a node's space.
-    pub(super) fn is_space_report(&self) -> bool {
-        matches!(self, Body::ReadIndexReply { read: REPORT, .. })
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use biglock_base::Time;
 
-use crate::message::LeaseTerms;
+use crate::message::wire::LeaseTerms;
 use crate::{HeartbeatRound, LeaderState, Progress, Raft, ReadId, ReadRefused, StepContext};
 
 /// The longest time for which a leader with a lease can ask its followers not to vote or campaign.

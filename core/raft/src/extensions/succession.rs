@@ -5,8 +5,8 @@
 //! of node ID, starting after the leader's ID. The first slot begins at the minimum election
 //! timeout, and the others are spread evenly over the timeout range.
 //!
-//! - A pre-candidate that is refused because its log is behind hands its slot to the voter that
-//!   refused, by sending it TimeoutNow.
+//! - A pre-candidate that is refused because its log is behind offers its slot to the voter that
+//!   refused.
 //! - If a leader recently paused and then came back, the slots begin later. A busy machine then
 //!   causes about as many needless elections as it would with random timeouts.
 //! - Each follower gets only one slot. If that campaign fails, it falls back to random timeouts.
@@ -27,7 +27,8 @@ use std::time::Duration;
 
 use biglock_base::Time;
 
-use crate::{Body, NodeId, Raft, Refusal, StepContext, Term, VoteResult};
+use crate::message::wire::ExtensionMessage;
+use crate::{NodeId, Raft, Refusal, StepContext, Term, VoteResult};
 
 /// How many times the election timeouts can double. They double with each consecutive failed
 /// election except the first, which may just be a split vote.
@@ -124,7 +125,7 @@ impl Raft {
     pub(super) fn alert_first_successor(&mut self, leader: NodeId) {
         let first = self.successors(leader).min().map(|(_, id)| id);
         if let Some(first) = first.filter(|&id| self.ext.succession.is_ordered && id != self.id()) {
-            self.send(first, Body::TimeoutNow);
+            self.send(first, ExtensionMessage::SlotOffer.encode());
         }
     }
 
@@ -138,13 +139,12 @@ impl Raft {
         if is_behind && self.ext.succession.slot_began.is_some() && !has_majority {
             self.ext.succession.slot_began = None;
             self.become_follower(at, None);
-            self.send(voter, Body::TimeoutNow);
+            self.send(voter, ExtensionMessage::SlotOffer.encode());
         }
     }
 
-    /// Handles TimeoutNow from another follower, which invites this node to campaign early. If this
-    /// node has heard from the leader recently, it only asks the failure detector to probe the
-    /// leader.
+    /// Handles another follower's invitation to campaign early. If this node has heard from the
+    /// leader recently, it only asks the failure detector to probe the leader.
     pub(super) fn on_slot_offered(&mut self, at: StepContext, from: NodeId) {
         if !self.members().votes(from) || !self.may_campaign() {
             return;

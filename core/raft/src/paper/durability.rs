@@ -118,10 +118,9 @@ impl Durability {
 }
 
 impl Raft {
-    /// The next write, if anything must be written and no write is in progress. It contains all
-    /// changes since the previous write. So the writes reach the disk in the order of the changes,
-    /// and changes that arrive while the disk is busy share one fsync (group commit).
-    pub fn take_write(&mut self) -> Option<Write> {
+    /// Collects all changes since the previous write, unless that write is still in progress.
+    #[cfg_attr(not(debug_assertions), inline)]
+    pub(crate) fn begin_write(&mut self) -> Option<Write> {
         let durability = &mut self.durability;
         if durability.writing.is_some() || durability.latest == durability.durable {
             return None;
@@ -146,7 +145,6 @@ impl Raft {
         batch.snapshot = data.cloned();
         batch.snapshot_length = self.snapshots.stored_length.filter(|_| snapshot);
         batch.log = log;
-        events::write_begins(self, &mut batch);
         Some(Write { id, batch })
     }
 
@@ -158,11 +156,8 @@ impl Raft {
         end.map_or(0, |end| self.log.bytes_between(durable, end) as u64)
     }
 
-    /// Records that the write returned by [`take_write`](Raft::take_write) is durable.
-    ///
-    /// # Panics
-    /// If `id` is not the write in progress.
-    pub fn written(&mut self, id: WriteId) {
+    /// Records that the write in progress is durable, and continues what was waiting for it.
+    pub(crate) fn end_write(&mut self, id: WriteId) {
         let writing = self.durability.writing.take();
         let writing = writing.filter(|writing| writing.id == id);
         let writing = writing.expect("only the write in progress can become durable");
@@ -176,12 +171,11 @@ impl Raft {
         self.count_own_vote();
         self.acknowledge_written();
         self.count_own_entries();
-        events::write_ended(self);
     }
 
-    /// The messages that may be sent now, in order.
+    /// Takes the messages that no longer wait for a write.
     #[cfg_attr(not(debug_assertions), inline)]
-    pub fn take_messages(&mut self) -> Vec<Message> {
+    pub(crate) fn take_ready_messages(&mut self) -> Vec<Message> {
         // Each message waits for the write (`relies_on`) of the term and vote that were current
         // when it was queued. Writes finish in order, so the ready messages are at the front.
         let durable = self.durability.durable;
@@ -190,9 +184,9 @@ impl Raft {
         let ready = ready.count();
         let mut messages = Vec::with_capacity(ready);
         while messages.len() < ready
-            && let Some(out) = self.durability.outbox.pop_front()
+            && let Some(out) = outbox.pop_front()
         {
-            messages.push(events::message_leaves(self, out.message));
+            messages.push(out.message);
         }
         messages
     }

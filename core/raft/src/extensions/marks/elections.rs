@@ -7,7 +7,7 @@
 //!    in case that notice is lost or the candidate keeps no marks.
 //! 2. **A voter whose log ends before the candidate's common index counts as a copy.** It had
 //!    stored that entry, and a committed entry survives truncation and snapshots. A pre-vote
-//!    carries the index inside its attempt ID, so that the index cannot get lost separately.
+//!    carries the index, so that the index cannot get lost separately.
 //!
 //! # Limits
 //!
@@ -16,10 +16,11 @@
 
 use biglock_base::Time;
 
-use super::{Marking, Notice};
-use crate::extensions::bootstrap::hash_of;
+use super::Marking;
 use crate::extensions::identity::remember;
-use crate::{Body, Message, NodeId, Position, Raft, StepContext, Voters};
+use crate::message::wire::{ExtensionMessage, Meaning, hash_of};
+use crate::paper::election::voter::PreVote;
+use crate::{Body, Message, NodeId, Raft, StepContext, Voters};
 
 /// What a pre-vote request has revealed to a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -52,42 +53,44 @@ impl Raft {
     /// Compares an admitted vote request with the marks. If the candidate's log lacks a committed
     /// entry, tells the candidate.
     #[cfg_attr(not(debug_assertions), inline)]
-    pub(in crate::extensions) fn check_candidate(&mut self, at: StepContext, message: &Message) {
+    pub(in crate::extensions) fn check_candidate(
+        &mut self,
+        at: StepContext,
+        message: &Message,
+        meaning: &Meaning,
+    ) {
         let (Body::PreVote { last, .. } | Body::RequestVote { last, .. }) = message.body else {
             return;
         };
-        if let Body::PreVote { attempt, .. } = message.body {
-            self.look_for_loss(at.now, message.from, attempt, last);
+        if let Meaning::PreVote {
+            request,
+            common_index,
+            ..
+        } = *meaning
+        {
+            self.look_for_loss(at.now, message.from, request, common_index);
         }
         if last.index < self.known_commit() {
             // Enter the candidate's term first, because that discards the queued messages.
             if !self.ignores_vote_request(at, message) {
                 self.observe_term(at, message.term);
             }
-            let notice = Notice::Committed(self.known_commit());
-            self.send(message.from, notice.into_body());
+            let notice = ExtensionMessage::Committed(self.known_commit());
+            self.send(message.from, notice.encode());
         }
     }
 
-    /// Puts the common index into the upper half of a pre-vote's attempt ID, as its inverted
-    /// distance from the end of the log. A candidate without marks sends random bits there, which
-    /// almost never amount to a distance that is shorter than its log.
-    pub(in crate::extensions) fn add_common_index(&self, attempt: u64) -> u64 {
-        // An empty candidate needs the upper half for the hash of the initial members.
-        let last = self.log.last().index;
-        let Some(Marking { marks, .. }) = self.ext.marking.as_deref().filter(|_| last > 0) else {
-            return attempt;
-        };
+    /// The common index for this node's pre-votes. `None` without marks, or with an empty log.
+    pub(in crate::extensions) fn common_index(&self) -> Option<u64> {
+        let marks = self.ext.marking.as_ref()?.marks;
         let applies = marks.voters == hash_of(self.members().voters());
-        let distance = last.saturating_sub(if applies { marks.common } else { 0 });
-        let distance = u32::try_from(distance).unwrap_or(u32::MAX);
-        u64::from(!distance) << 32 | u64::from(attempt as u32)
+        (self.log.last().index > 0).then_some(if applies { marks.common } else { 0 })
     }
 
-    /// Records what a pre-vote of the candidate `from`, whose log ends at `last`, reveals.
-    fn look_for_loss(&mut self, now: Time, from: NodeId, attempt: u64, last: Position) {
-        let own = self.log.last();
-        let loss = if own.index < common_index_of(attempt, last) {
+    /// Records what a pre-vote of the candidate `from` reveals.
+    fn look_for_loss(&mut self, now: Time, from: NodeId, request: PreVote, common_index: u64) {
+        let (own, PreVote { attempt, last, .. }) = (self.log.last(), request);
+        let loss = if own.index < common_index {
             Some(Loss::Own)
         } else {
             (own <= last && last.index < self.known_commit()).then_some(Loss::Shared)
@@ -143,13 +146,5 @@ impl Raft {
         let lacking = Voters::from_iter(lacking.chain([self.id()]));
         let majority_lacks = self.lacks_known_commit() && self.members().are_majority(&lacking);
         (majority_lacks || !voters.is_empty()).then_some(voters)
-    }
-}
-
-/// The common index of a pre-vote with this attempt ID and this last entry, or 0 if it has none.
-fn common_index_of(attempt: u64, last: Position) -> u64 {
-    match !(attempt >> 32) as u32 {
-        u32::MAX => 0,
-        distance => last.index.saturating_sub(distance.into()),
     }
 }

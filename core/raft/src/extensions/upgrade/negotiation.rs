@@ -12,16 +12,11 @@ use std::collections::BTreeMap;
 use biglock_base::Time;
 use bytes::Bytes;
 
-use super::UpgradeMessage;
+use crate::message::wire::ExtensionMessage;
 use crate::{NodeId, Payload, Raft, StateVersion, StepContext};
 
 /// For how many heartbeat intervals an answer counts.
 const ANSWER_LIFE: u32 = 4;
-
-/// Set in an answer by a program that has several versions of its service, and can apply the
-/// upgrade entries of this release. Release 0.5.0 would stop at such an entry. It neither sets nor
-/// reads this bit.
-const CAN_UPGRADE: u64 = 1 << 24;
 
 /// The version of Biglock's rules and that of the user's service, of a state or of a program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -37,23 +32,6 @@ impl Default for Versions {
     fn default() -> Versions {
         let (state, service) = (StateVersion::FIRST, 1);
         Versions { state, service }
-    }
-}
-
-impl Versions {
-    /// The answer to a version query: the state version in the lowest byte, and above it the number
-    /// of service versions after the first.
-    fn to_answer(self) -> u64 {
-        let flag = if self.service > 1 { CAN_UPGRADE } else { 0 };
-        flag | u64::from(self.service - 1) << 8 | u64::from(self.state.0)
-    }
-
-    fn from_answer(answer: u64) -> Versions {
-        let later = (answer & CAN_UPGRADE != 0).then_some((answer >> 8) as u16);
-        Versions {
-            state: StateVersion(answer as u8),
-            service: later.unwrap_or(0).saturating_add(1),
-        }
     }
 }
 
@@ -250,15 +228,15 @@ impl Raft {
         let offers_service = self.ext.upgrades.applied.service < self.supported().service;
         if offers_service || self.appends_at_version(StateVersion::LATEST) != Some(true) {
             for id in self.peers().collect::<Vec<_>>() {
-                self.send(id, UpgradeMessage::VersionQuery.into_body());
+                self.send(id, ExtensionMessage::VersionQuery.encode());
             }
         }
     }
 
     /// Answers a version query with the latest versions that this node supports.
     pub(in crate::extensions) fn answer_version(&mut self, to: NodeId) {
-        let answer = self.supported().to_answer();
-        self.send(to, UpgradeMessage::VersionReply(answer).into_body());
+        let reply = ExtensionMessage::VersionReply(self.supported());
+        self.send(to, reply.encode());
     }
 
     /// Records a member's reply to the version query.
@@ -266,13 +244,13 @@ impl Raft {
         &mut self,
         at: StepContext,
         from: NodeId,
-        answer: u64,
+        versions: Versions,
     ) {
         if let Some(leading) = self.role.leading_mut()
             && leading.followers.contains_key(&from)
         {
             let answers = &mut leading.ext.upgrade.answers;
-            answers.insert(from, (Versions::from_answer(answer), at.now));
+            answers.insert(from, (versions, at.now));
             self.raise_state_version(at);
         }
     }
