@@ -59,6 +59,11 @@ pub enum CallOutcome {
     Unchanged,
 }
 
+impl CallOutcome {
+    /// The command lacks disk space. The client learns the details by resending it alone.
+    pub(crate) const LACKS_SPACE: CallOutcome = CallOutcome::SendAlone { size: 0 };
+}
+
 /// Decodes the first [`MAX_BATCH_CALLS`] calls of a batch, and drops the others. A forged count
 /// therefore allocates nothing.
 pub(super) fn first_calls<'de, D: Deserializer<'de>, T: Deserialize<'de>>(

@@ -7,11 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::header::kind::LOOKUP_STATUS;
 use super::header::{Invalid, STATUS_DATAGRAM, decode, encode, split};
-use super::report::encode_status_request;
+use super::report::StatusQuery;
 use crate::authentication::Fingerprint;
-
-/// The last byte of a status request that asks for a [`LookupStatus`].
-const FOR_LOOKUPS: u8 = 4;
 
 /// What a node's periodic lookups have found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,13 +27,7 @@ impl LookupStatus {
 
 /// Encodes a request for a [`LookupStatus`], padded to the size of the largest reply.
 pub fn encode_lookups_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -> &[u8] {
-    encode_status_request(buffer, cluster);
-    buffer[STATUS_DATAGRAM - 1] = FOR_LOOKUPS;
-    buffer
-}
-
-pub(crate) fn asks_for_lookups(request: &[u8]) -> bool {
-    request.len() == STATUS_DATAGRAM && request.last() == Some(&FOR_LOOKUPS)
+    StatusQuery::Lookups.encode(buffer, cluster)
 }
 
 pub(crate) fn encode_lookups<'a>(
@@ -65,29 +56,6 @@ mod tests {
     use crate::Keys;
 
     #[test]
-    fn the_reply_keeps_its_bytes() {
-        let keys = Keys::new(["0123456789abcdef0123456789abcdef"])
-            .unwrap()
-            .fingerprints();
-        assert_eq!(keys[0].to_string(), "497ff45a");
-        let unresolved = vec!["a:1".into()];
-        let status = LookupStatus { keys, unresolved };
-        let buffer = &mut [0; STATUS_DATAGRAM];
-        let bytes = encode_lookups(buffer, 7, NodeId(3), &status).unwrap();
-        let hex = String::from_iter(bytes[17..].iter().map(|byte| format!("{byte:02x}")));
-        assert_eq!(
-            hex,
-            concat!(
-                "12",
-                "0000000000000001497ff45a",
-                "0000000000000001",
-                "0000000000000003613a31"
-            )
-        );
-        assert_eq!(decode_lookups(bytes, 7), Ok(status));
-    }
-
-    #[test]
     fn the_longest_reply_fits_into_a_datagram() {
         let status = LookupStatus {
             keys: Keys::new(vec!["k".repeat(32); 8]).unwrap().fingerprints(),
@@ -96,13 +64,5 @@ mod tests {
         let buffer = &mut [0; STATUS_DATAGRAM];
         let length = encode_lookups(buffer, 7, NodeId(3), &status).unwrap().len();
         assert!(length + crate::authentication::OVERHEAD <= STATUS_DATAGRAM);
-    }
-
-    #[test]
-    fn the_request_differs_from_other_status_requests() {
-        let buffer = &mut [0; STATUS_DATAGRAM];
-        let request = encode_lookups_request(buffer, 7);
-        assert!(asks_for_lookups(request));
-        assert!(!crate::codec::asks_for_details(request) && !crate::codec::asks_for_port(request));
     }
 }

@@ -84,21 +84,35 @@ pub fn encode_status_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -
     buffer
 }
 
-/// The last byte of a status request that asks for a [`Report`].
-const FOR_REPORT: u8 = 3;
+/// What a status request asks for. The number is its last byte.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StatusQuery {
+    Details = 1,
+    ProbePort = 2,
+    Report = 3,
+    Lookups = 4,
+}
+
+impl StatusQuery {
+    /// Decodes a status request. An unknown number asks for the report.
+    pub(crate) fn of(request: &[u8]) -> StatusQuery {
+        let is_asked = |query: &Self| request.get(STATUS_DATAGRAM - 1..) == Some(&[*query as u8]);
+        let mut others = [Self::Details, Self::ProbePort, Self::Lookups].into_iter();
+        others.find(is_asked).unwrap_or(Self::Report)
+    }
+
+    pub(crate) fn encode(self, buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -> &[u8] {
+        encode_status_request(buffer, cluster);
+        buffer[KNOWS_OLD_IMAGES] = u8::from(self == Self::Report);
+        buffer[STATUS_DATAGRAM - 1] = self as u8;
+        buffer
+    }
+}
 
 /// The position of a flag in the padding of a status request. It is 1 if the sender can decode
 /// [`NoLeader::LostEntries`] and [`NoLeader::Superseded`]. Needed by 0.5.0, whose nodes otherwise
 /// report both as [`NoLeader::Stopped`].
 const KNOWS_OLD_IMAGES: usize = STATUS_DATAGRAM - 2;
-
-/// Encodes a status request that asks for a [`Report`].
-pub(crate) fn encode_report_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -> &[u8] {
-    encode_status_request(buffer, cluster);
-    buffer[STATUS_DATAGRAM - 1] = FOR_REPORT;
-    buffer[KNOWS_OLD_IMAGES] = 1;
-    buffer
-}
 
 /// Whether the header's kind is that of a status request. Checks nothing else.
 pub(crate) fn is_status_request(datagram: &[u8]) -> bool {

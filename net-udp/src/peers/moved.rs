@@ -160,15 +160,10 @@ fn is_request(body: &Body) -> bool {
 /// Whether this message shows that its sender receives what we send to its listed address.
 pub(crate) fn is_answer(body: &Body) -> bool {
     match body.inner() {
-        Body::PreVoteReply { .. }
-        | Body::VoteReply { .. }
-        | Body::AppendReply { .. }
-        | Body::SnapshotReply { .. }
-        | Body::ReadIndexReply { .. } => true,
         // A node sets `asks` when it refuses one of our messages, so that message has reached it.
         // An Introduction without `asks` proves nothing: it may answer our own Introduction, which
         // we send to the unknown source address as well as to the listed one.
         Body::Introduction(theirs) => theirs.asks,
-        _ => false,
+        body => body.is_reply(),
     }
 }

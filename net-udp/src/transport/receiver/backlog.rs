@@ -16,8 +16,9 @@ use std::time::Duration;
 
 use biglock::Time;
 
+use crate::codec::ClientRequest;
 use crate::codec::cluster_tag::ClusterTag;
-use crate::codec::{AnyAsk, ClientRequest, leader_query};
+use crate::codec::leader_query::{self, Meaning};
 use crate::locked_state::reply_addresses::Origin;
 use crate::locked_state::requests::RequestId;
 
@@ -38,7 +39,7 @@ const MAX_AGE: Duration = Duration::from_secs(4);
 
 /// A request that has arrived completely.
 pub(crate) struct Arrival {
-    pub(crate) request: ClientRequest<AnyAsk>,
+    pub(crate) request: ClientRequest<Meaning>,
     pub(crate) from: Origin,
     pub(crate) long_reply: bool,
     /// The period of the ticket that the request carried. `None` on a node without keys.
@@ -92,7 +93,7 @@ impl Backlog {
     /// Whether `arrival` is a leader query that asks about a fragmented request in this queue.
     pub(crate) fn has_fragmented_subject(&self, arrival: &Arrival) -> bool {
         let (client, xid) = arrival.id();
-        let subject = leader_query::subject(xid, &arrival.request.ask);
+        let subject = arrival.request.ask.subject(xid);
         let place = subject.and_then(|xid| self.places.get(&(client, xid)));
         place.is_some_and(|place| self.queue[place].1.is_fragmented)
     }

@@ -88,7 +88,7 @@ impl Receiver {
             Content::Request(request) if from.0 == NO_NODE => {
                 let arrival = Arrival {
                     is_fragmented: request.ask.batch_len().is_none(),
-                    request,
+                    request: request.into(),
                     from: Origin {
                         sender: from.1,
                         own,

@@ -2,7 +2,7 @@ use super::*;
 use crate::codec::cluster_tag::mark;
 
 fn arrival(client: u64, xid: u64) -> Arrival {
-    let ask = AnyAsk::Members;
+    let ask = Meaning::Plain(crate::codec::AnyAsk::Members);
     Arrival {
         request: ClientRequest { client, xid, ask },
         from: Origin {
