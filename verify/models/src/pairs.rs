@@ -39,7 +39,8 @@
 //! `-commands`. These models leave out the longest operations, such as a blocking call on a leader.
 //! Wake-ups are explored in five states, none of them with a hung disk.
 //!
-//! Two more modules use the same table of calls. `stops` combines each call with each failure that
+//! Four more modules use the same tables. `serial` compares a split critical section with the
+//! serial orders, `isolation` cuts a node off, `stops` combines each call with each failure that
 //! stops a node, and `reelection` keeps calls pending while a node loses and regains leadership.
 
 mod aftermath;
@@ -47,12 +48,14 @@ mod caller;
 mod calls;
 mod commands;
 mod events;
+mod isolation;
 mod operators;
 mod pair;
 pub(super) mod race;
 mod reads;
 mod reelection;
 mod scene;
+mod serial;
 mod states;
 mod stops;
 mod wake_ups;
@@ -142,7 +145,7 @@ const STATES: &[[Model; 3]] = &[
         ["disk iteration", "apply iteration"]),
     state!("new-leader", NEW_LEADER, [Default, Larger, Larger], "a leader before its first commit",
         ["AppendReply"]),
-    state!("new-learner", NEW_LEARNER, [Default, Larger, Larger], "a leader with an empty learner",
+    state!("new-learner", NEW_LEARNER, [Larger, Larger, Larger], "a leader with an empty learner",
         ["Introduction"]),
     state!("lease", LEASE, [Default, Larger, Larger], "a leader with a lease",
         ["ReadIndex", "RequestVote"]),
@@ -168,7 +171,7 @@ const STATES: &[[Model; 3]] = &[
         ["end of a process"]),
     state!("hung-write", HUNG_WRITE, [Larger, Larger, Larger], "a leader whose write hangs",
         ["AppendReply"] + [HANGS]),
-    state!("on-disk", STATE_ON_DISK, [Default, Larger, Larger], "a leader with a state on disk",
+    state!("on-disk", STATE_ON_DISK, [Larger, Larger, Larger], "a leader with a state on disk",
         ["apply iteration", "a node resumes on its bookmarks"]),
     state!("hung-on-disk", HUNG_STATE_ON_DISK, [Default, Larger, Larger],
         "a leader with a state on disk whose log hangs", ["AppendReply"] + [HANGS]),
@@ -184,7 +187,7 @@ const PROGRESS: &[Model] = &[
     progress!("sole-voter", SOLE_VOTER, Larger, "the only voter"),
     progress!("sending", SENDING, Larger, "a leader that sends a snapshot"),
     progress!("lagging", LAGGING, Larger, "a lagging follower"),
-    progress!("installing", INSTALLING, Default, "a follower that needs a snapshot"),
+    progress!("installing", INSTALLING, Larger, "a follower that needs a snapshot"),
     progress!("restoring", RESTORING, Larger, "a state on disk that gets a snapshot"),
 ];
 
@@ -239,6 +242,31 @@ const STALLED_READS: Model = Model {
     ..PAIRS
 };
 
+/// Defines a model that compares each split in these starting states with the serial orders.
+macro_rules! serializable {
+    ($name:literal, [$($state:ident),*], $text:literal, $goals:expr) => {
+        Model {
+            name: concat!("serializable-", $name),
+            property: concat!("each split has the outcome of some serial order on ", $text),
+            goals: &$goals,
+            body: |world| serial::check(world, &[$(&states::$state),*]),
+            ..Model::about(Topic::Lock, &["lock-2", "lock-3", "lock-5"]).sequential()
+        }
+    };
+}
+
+#[rustfmt::skip]
+const SERIALIZABLE: &[Model] = &[
+    serializable!("candidate", [CANDIDATE, TIMED_OUT, ORPHAN], "a node that has lost its leader",
+        ["election iteration", "end of a process", "PreVoteReply", "VoteReply"]),
+    serializable!("follower", [FOLLOWER, LAGGING, INSTALLING, RESTORING, LEARNER], "a follower",
+        ["AppendEntries", "InstallSnapshot", "ReadIndexReply", "RequestVote", "TimeoutNow"]),
+    serializable!("members", [LEADER, NEW_LEADER, NEW_LEARNER, SOLE_VOTER],
+        "a leader with a learner", ["add_learner", "Introduction", serial::COMPARED]),
+    serializable!("leader", [TRANSFERRING, LEASE, DEPOSED, SENDING, READING_LOG, STATE_ON_DISK],
+        "a leader of three voters", ["AppendReply", "SnapshotReply", serial::COMPARED]),
+];
+
 const TABLE: Model = Model {
     name: "pairs-table",
     property: "each public call of `Node` has a row in the table of operations",
@@ -252,6 +280,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Model> {
     let pairs = STATES.iter().flatten().chain(PROGRESS);
     let pairs = pairs.chain(AFTER_WAITS.iter().flatten());
     let pairs = pairs.chain(stops::MODELS).chain(reelection::MODELS);
+    let pairs = pairs.chain(SERIALIZABLE).chain([&isolation::MODEL]);
     [&TABLE, &STALLED_READS, &WAKE_UPS].into_iter().chain(pairs)
 }
 

@@ -83,6 +83,7 @@ pub const WIDER: &[Model] = &[
         property: "a voter that crashes twice, at any points, gives only one vote per term, however often candidates repeat their requests",
         rules: &["figure-3-election", "figure-2-durable"],
         threads: 3,
+        size: Size::Larger,
         goals: &[
             "sent its vote before the first crash",
             "sent its vote between the crashes",

@@ -93,7 +93,7 @@ pub(super) const LEADER: State = State {
 };
 
 /// Node 3 is a follower in a cluster of three voters.
-const FOLLOWER: State = State {
+pub(super) const FOLLOWER: State = State {
     node: 3,
     leads: false,
     effect: Effect::Nothing,
@@ -143,6 +143,16 @@ pub(super) const LEASE: State = State {
         ..THREE
     },
     ..PLAIN_LEADER
+};
+
+/// A leader with a lease has begun a transfer to node 2, which lacks one entry.
+pub(super) const TRANSFERRING: State = State {
+    effect: Effect::Leadership,
+    enter: |cluster, _| {
+        drop(cluster.member(1).node.propose("before the transfer"));
+        hand_over(cluster, 2);
+    },
+    ..LEASE
 };
 
 /// The leader has not noticed yet that node 3 is unreachable.
@@ -224,12 +234,17 @@ pub(super) const CANDIDATE: State = State {
     node: 2,
     effect: Effect::Leadership,
     enter: |cluster, scene| {
-        scene.isolate(1);
-        cluster.tick(cluster.member(3).host.election_timeout());
+        time_out(cluster, scene);
         let asks = |cluster: &Cluster| cluster.member(2).host.view().role != RoleKind::Follower;
         assert!(cluster.work_until(asks), "a follower campaigns");
     },
     ..FOLLOWER
+};
+
+/// The leader is unreachable, and node 2 is due to ask for pre-votes.
+pub(super) const TIMED_OUT: State = State {
+    enter: time_out,
+    ..CANDIDATE
 };
 
 /// The leader's process has exited, and its follower, node 2, has not noticed yet.
@@ -282,6 +297,11 @@ pub(super) const LEADER_OF_FIVE: State = State {
     ..PLAIN_LEADER
 };
 
+fn time_out(cluster: &mut Cluster, scene: &Scene) {
+    scene.isolate(1);
+    cluster.tick(cluster.member(3).host.election_timeout());
+}
+
 fn hand_over(cluster: &mut Cluster, to: u64) {
     let leader = cluster.member(1).node.internals();
     let begun = leader.begin_transfer(&mut Outside::claim("operator"), NodeId(to));
@@ -311,11 +331,26 @@ impl State {
 
     /// Creates a cluster in this state.
     pub(super) fn set_up(&self, world: &World) -> (Cluster, Arc<Scene>) {
+        self.set_up_after(world, |_| ())
+    }
+
+    /// Like `set_up`, but first runs `prelude` on the idle cluster that node 1 leads.
+    pub(super) fn set_up_after(
+        &self,
+        world: &World,
+        prelude: impl FnOnce(&mut Cluster),
+    ) -> (Cluster, Arc<Scene>) {
         let mut cluster = self.base(world);
+        prelude(&mut cluster);
         let scene = Scene::new(&cluster, self.node);
         (self.enter)(&mut cluster, &scene);
         cluster.refresh();
         (cluster, scene)
+    }
+
+    /// Whether the node under test is a follower that no longer hears from its leader.
+    pub(super) fn has_lost_leader(&self) -> bool {
+        !self.leads && self.effect == Effect::Leadership
     }
 
     /// Whether the node under test has an on-disk state machine.

@@ -361,6 +361,11 @@ impl Cluster {
             .retain(|message| is_linked(message.from.0, message.to.0));
     }
 
+    /// A copy of the in-transit message at index `place`.
+    pub(crate) fn copy_message(&self, place: usize) -> Message {
+        self.in_transit[place].clone()
+    }
+
     /// Removes and returns the in-transit message at index `place`.
     pub(crate) fn take_message(&mut self, place: usize) -> Message {
         self.in_transit.remove(place)

@@ -46,14 +46,41 @@ pub(crate) const MODELS: &[Model] = &[
         property: "a leader answers each request that races with an event or follows a request",
         size: Size::Larger,
         goals: &["apply iteration", "sender iteration", "a copy"],
-        body: |world| run(world, State::Leader, |_| true),
+        body: |world| run(world, State::Leader.after_any(world), |_| true),
         ..PAIRS
     },
     Model {
         name: "pairs-udp-backup",
         property: "each request for a backup gets its answer, also while the backup ends",
         goals: &["a chunk", "an ended backup"],
-        body: |world| run(world, State::Backup, Request::is_for_backup),
+        body: |world| run(world, (State::Backup, None), Request::is_for_backup),
+        ..PAIRS
+    },
+    Model {
+        name: "pairs-udp-backup-twice",
+        property: "each request for a backup gets its answer, also if it follows another one",
+        size: Size::Larger,
+        goals: &["a chunk", "an ended backup"],
+        body: |world| {
+            let earlier = world.choose(REQUESTS.iter().filter(|it| it.is_for_backup()));
+            run(
+                world,
+                (State::Backup, Some(earlier)),
+                Request::is_for_backup,
+            );
+        },
+        ..PAIRS
+    },
+    Model {
+        name: "pairs-udp-backup-stop",
+        property: "a stop ends the thread of an open backup, and the receiver joins it",
+        goals: &[STOP_OF_TRANSPORT],
+        body: |world| {
+            let (mut client, _) = begin(world, State::Backup);
+            world.explore();
+            end(&mut client);
+            world.reached(STOP_OF_TRANSPORT);
+        },
         ..PAIRS
     },
     Model {
@@ -61,7 +88,11 @@ pub(crate) const MODELS: &[Model] = &[
         property: "a node that sends a backup answers each other request",
         size: Size::Larger,
         goals: &[TIMER],
-        body: |world| run(world, State::Backup, |request| !request.is_for_backup()),
+        body: |world| {
+            run(world, State::Backup.after_any(world), |request| {
+                !request.is_for_backup()
+            })
+        },
         ..PAIRS
     },
     Model {
@@ -76,7 +107,7 @@ pub(crate) const MODELS: &[Model] = &[
         name: "pairs-udp-follower",
         property: "a follower answers each request, at the latest when it stops",
         goals: &["stop of the node"],
-        body: |world| run(world, State::Follower, |_| true),
+        body: |world| run(world, (State::Follower, None), |_| true),
         ..PAIRS
     },
     Model {
@@ -130,6 +161,15 @@ enum State {
     Backup,
     /// The node follows a leader that never replies.
     Follower,
+}
+
+impl State {
+    /// This state with each earlier request, or with none. In `Backup`, it is a backup request.
+    fn after_any(self, world: &World) -> (State, Option<&'static Request>) {
+        let suits = |request: &&Request| request.is_for_backup() == (self == State::Backup);
+        let earlier = REQUESTS.iter().filter(suits).map(Some);
+        (self, world.choose([None].into_iter().chain(earlier)))
+    }
 }
 
 const OPEN: u64 = 1;
@@ -312,13 +352,13 @@ fn prepare(event: &'static str, process: Process, sender: Shared<Sender>) -> Opt
     })
 }
 
-/// Races one event against the receiver thread, which handles a request that matches `wanted`. The
-/// model may first deliver an earlier request, to give the other threads work. In `State::Backup`,
-/// the earlier request is always a backup request.
-fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
-    let suits = |request: &&Request| request.is_for_backup() == (state == State::Backup);
-    let earlier = REQUESTS.iter().filter(|_| state != State::Follower);
-    let earlier = world.choose([None].into_iter().chain(earlier.filter(suits).map(Some)));
+/// Races one event against the receiver thread, which handles a request that matches `wanted`. An
+/// `earlier` request is delivered first, to give the other threads work.
+fn run(
+    world: &World,
+    (state, earlier): (State, Option<&'static Request>),
+    wanted: fn(&Request) -> bool,
+) {
     let event = world.choose(EVENTS);
     let (mut client, session) = begin(world, state);
     let process = client.net.process(1);

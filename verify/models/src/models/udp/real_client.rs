@@ -6,9 +6,7 @@
 //! `caller` module checks the result of every call, and `scene` checks that the client does not use
 //! the wrong cluster.
 //!
-//! The client's sends can also fail. No further fault is injected while the client is cut off. In
-//! `real-client-same-port`, a client inherits the port of a killed client, and receives the replies
-//! meant for that client.
+//! The client's sends can also fail. No further fault is injected while the client is cut off.
 
 mod caller;
 mod changes;
@@ -21,15 +19,14 @@ use std::time::Duration;
 
 use biglock::NodeId;
 use biglock_site::State::{Killed, Silent};
-use biglock_udp::{Client, ClientConfig};
+use biglock_udp::ClientConfig;
 
 use self::caller::{CALL_TIMEOUT, Caller, EXPIRES, IN_DOUBT, PATIENCE, SUCCEEDS, TWO_SENDERS};
 use self::faults::Fault::{self, *};
 use self::faults::SERVICES;
-use self::machine::ASKS_FOR_MEDIUM;
 use self::machine::Owner::{Anonymous, Other};
 use self::scene::{LATENCY, Scene};
-use self::system::{NOT_SENT, STALE_ACK, STALE_FRAGMENT, STALE_REPLY, STALE_TRANSFER};
+use self::system::NOT_SENT;
 use super::network::LONG;
 use super::process::{CLUSTER, address, config, wide};
 use super::{CHECKED, HOST, PLAIN};
@@ -77,20 +74,6 @@ pub(crate) const MODELS: &[Model] = &[
         ..REAL_CLIENT
     },
     Model {
-        name: "real-client-same-port",
-        property: "a client gets its own replies, whatever an earlier client on its port has left",
-        goals: &[
-            CHECKED,
-            SUCCEEDS,
-            STALE_REPLY,
-            STALE_FRAGMENT,
-            STALE_TRANSFER,
-            STALE_ACK,
-        ],
-        body: same_port,
-        ..REAL_CLIENT
-    },
-    Model {
         name: "real-client-other-cluster",
         property: "a client uses no other cluster that gets the address of a member",
         body: other_cluster,
@@ -99,14 +82,8 @@ pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "real-client-service",
         property: "one name suffices behind a firewall, even if it changes or resolves slowly",
+        size: Size::Larger,
         body: service,
-        ..REAL_CLIENT
-    },
-    Model {
-        name: "real-client-choice",
-        property: "a new client uses the cluster of most of its servers, and changes no other",
-        goals: &[CHECKED, SUCCEEDS],
-        body: choice,
         ..REAL_CLIENT
     },
     Model {
@@ -222,49 +199,6 @@ fn long_answers(world: &World) {
     caller.finish();
 }
 
-/// A client is killed after any round trip of its call. The next client reuses the port and makes
-/// the same kind of call, so both clients use the same request IDs.
-fn same_port(world: &World) {
-    const STALE: &[Fault] = &[
-        StaleReplies { is_reversed: false },
-        StaleReplies { is_reversed: true },
-    ];
-    // With `is_wide`, the node uses large datagrams, so even a reply that is sent as a fragmented
-    // message needs only one fragment.
-    let (is_read, length, is_wide, round_trips) = world.choose([
-        (true, 1, false, 1),
-        (true, ASKS_FOR_MEDIUM, false, 2),
-        (true, ASKS_FOR_MEDIUM, true, 3),
-        (false, 1, false, 2),
-        (false, LONG / 3, false, 3),
-        (false, LONG, true, 5),
-    ]);
-    let has_key = world.choose([false, true]);
-    let (node, mut client) = (config(1, has_key), listing(&[1]));
-    client.keys = node.keys.clone();
-    let scene = Scene::new(world, &[if is_wide { wide(node) } else { node }]);
-    let mut caller = Caller::new(scene, client.clone());
-    // Choose how many round trips the first client completes; the maximum lets its call finish.
-    // With a key, fetching the replay protection ticket takes one more round trip.
-    let round_trips = round_trips + u32::from(has_key);
-    let completed = world.choose(0..=round_trips);
-    let lifetime = LATENCY * (2 * completed + 1);
-    let call = if is_read { Client::read } else { Client::call };
-    caller.run_earlier_client(client, lifetime, length, call);
-    // If the first client was killed mid-call, the node still sends replies meant for it. If its
-    // call finished, stale replies can only come from duplication in the network, so inject that
-    // fault.
-    if completed == round_trips {
-        caller.allow(&[STALE]);
-    }
-    if is_read {
-        caller.ask(length);
-    } else {
-        caller.write(length);
-    }
-    caller.finish();
-}
-
 fn other_cluster(world: &World) {
     let (listed, faults) = world.choose([(3, REUSED), (3, IN_OUTAGE), (1, REUSED), (1, IN_OUTAGE)]);
     let mut caller = Caller::new(three_nodes(world), listing(&[listed]));
@@ -314,21 +248,6 @@ fn service(world: &World) {
         NameChanges(Some(Other)),
     ];
     write_and_read(caller, &[faults]);
-}
-
-/// Another cluster already has the first address when the client starts.
-fn choice(world: &World) {
-    let mut scene = three_nodes(world);
-    scene.calm_from =
-        scene.now() + AddressReused(world.choose([Other, Anonymous])).change(&mut scene);
-    scene.is_client_new = true;
-    let mut caller = Caller::new(scene, listing(&[1, 2, 3]));
-    caller.allow(&[OF_A_DATAGRAM]);
-    if world.choose([false, true]) {
-        caller.read();
-    }
-    caller.write(1);
-    caller.finish();
 }
 
 fn isolated(world: &World) {

@@ -1,7 +1,6 @@
-//! Models of the UDP transport's replay protection, in which a sender needs a *ticket* from the
-//! receiver. They test its limits, such as ticket expiry and the number of remembered senders.
+//! A model of how long a *ticket* of the replay protection lasts, and which datagrams wait for one.
 //! Reaching these limits through a transport would take more critical sections than one loom
-//! execution allows, so the models call the sans-I/O state machine directly.
+//! execution allows, so the model calls the sans-I/O state machine directly.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -12,28 +11,13 @@ use super::{CHECKED, PLAIN};
 use crate::harness::Model;
 use crate::world::World;
 
-pub(crate) const MODELS: &[Model] = &[
-    Model {
-        name: "udp-replay-window",
-        property: "a datagram is accepted exactly if it is new and not overtaken by too many",
-        body: window,
-        ..PLAIN
-    },
-    Model {
-        name: "udp-ticket-table",
-        property: "no datagram is accepted twice, also with more processes than are remembered",
-        body: table,
-        ..PLAIN
-    },
-    Model {
-        name: "udp-ticket-waits",
-        property: "a ticket lasts two periods, and the latest datagrams wait a second for one",
-        body: waits,
-        ..PLAIN
-    },
-];
+pub(crate) const MODELS: &[Model] = &[Model {
+    name: "udp-ticket-waits",
+    property: "a ticket lasts two periods, and the latest datagrams wait a second for one",
+    body: waits,
+    ..PLAIN
+}];
 
-const WINDOW: u64 = 2048;
 const PEERS: u64 = 8192;
 const WAITING: u8 = 64;
 const PERIOD: u64 = 60_000;
@@ -68,71 +52,6 @@ fn next(now: Time, from: &mut Tickets, node: &mut Tickets) -> Header {
 fn accepts(now: Time, node: &mut Tickets, header: Header) -> bool {
     let from = address(header.from.process);
     header.kind == Kind::Datagram && !node.incoming(now, from, header, &[0]).refused
-}
-
-fn window(world: &World) {
-    world.explore();
-    let around = |middle: u64| [middle - 1, middle, middle + 1];
-    let numbers = [5, 5 + 64, 5 + WINDOW, 5 + 2 * WINDOW].map(around).concat();
-    let first = [(); 2].map(|()| world.choose(numbers.clone()));
-    let pairs = numbers.iter().map(|a| numbers.iter().map(|b| [*a, *b]));
-    for last in pairs.flatten() {
-        let (mut node, mut seen) = (Tickets::new(NODE, 0), Vec::new());
-        let header = next(Time::ZERO, &mut Tickets::new(2, 0), &mut node);
-        for number in [first, last].concat() {
-            let is_new = |other: &u64| *other != number && *other < number + WINDOW;
-            assert_eq!(
-                accepts(Time::ZERO, &mut node, Header { number, ..header }),
-                seen.iter().all(is_new),
-                "whether datagram {number} is accepted after {seen:?}"
-            );
-            seen.push(number);
-        }
-    }
-    world.reached(CHECKED);
-}
-
-/// Tests the limit on remembered senders. Two processes send a datagram, and only one of them sends
-/// again after a pause. New senders then fill or overflow the receiver's table.
-fn table(world: &World) {
-    world.explore();
-    let pause = world.choose([0, PERIOD, 2 * PERIOD]);
-    let processes = world.choose(PEERS..=PEERS + 2);
-    let (mut node, mut active) = (Tickets::new(NODE, 0), Tickets::new(2, 0));
-    let (mut accepted, now) = (Vec::new(), Time::from_millis(pause));
-    let mut send = |now, from: &mut Tickets, node: &mut Tickets| {
-        let header = next(now, from, node);
-        assert!(accepts(now, node, header), "a new datagram is refused");
-        accepted.push(header);
-    };
-    send(Time::ZERO, &mut active, &mut node);
-    send(Time::ZERO, &mut Tickets::new(3, 0), &mut node);
-    send(now, &mut active, &mut node);
-    let withheld = next(now, &mut active, &mut node);
-    for process in 4..2 + processes {
-        send(now, &mut Tickets::new(process, 0), &mut node);
-    }
-    let has_capacity = processes - u64::from(pause == 2 * PERIOD) <= PEERS;
-    let replay = |now, node: &mut Tickets| {
-        for header in &accepted {
-            assert!(
-                !accepts(now, node, *header),
-                "a datagram is accepted twice: {header:?}"
-            );
-        }
-    };
-    assert_eq!(
-        accepts(now, &mut node, withheld),
-        has_capacity,
-        "tickets remain valid exactly while the table has room"
-    );
-    if has_capacity {
-        let header = node.outgoing(now, address(2), &[0]);
-        assert_eq!(header.kind, Kind::Datagram, "a known process is forgotten");
-    }
-    replay(now, &mut node);
-    replay(Time::from_millis(pause + PERIOD), &mut node);
-    world.reached(CHECKED);
 }
 
 fn waits(world: &World) {

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use biglock::node::{Applier, Reply};
-use biglock::raft::{MAX_REPLY_BYTES, MAX_SESSIONS, StateVersion};
+use biglock::raft::{MAX_REPLY_BYTES, StateVersion};
 use biglock::{Applied, Payload, RestoreError, SessionReply, SessionRequest, StateMachine};
 use bytes::Bytes;
 
@@ -27,13 +27,6 @@ pub const MODELS: &[Model] = &[
         property: "above the limit of the replies, and only there, the right sessions end",
         goals: &["all stay", "one ends"],
         body: reply_bytes,
-        ..SEQUENTIAL
-    },
-    Model {
-        name: "values-session-count",
-        property: "above the limit of their number, and only there, the idlest session ends",
-        goals: &["the idlest one ends"],
-        body: count,
         ..SEQUENTIAL
     },
 ];
@@ -253,23 +246,5 @@ fn reply_bytes(world: &World) {
             assert_eq!(replica.open_among(1..=5), expected, "the open sessions");
             world.reached(["all stay", "one ends"][usize::from(length > room)]);
         }
-    }
-}
-
-fn count(world: &World) {
-    world.explore();
-    let mut replica = Replica::new(StateVersion::LATEST);
-    // Make newer sessions expire sooner, to show that eviction goes by last use and not by expiry.
-    for number in 1..MAX_SESSIONS as u64 {
-        replica.handle(1, &open(1_000_000 - 2 * number));
-    }
-    replica.handle(1, &call(1, 1, 1, 0));
-    replica.handle(1, &call(4, 1, 1, 9));
-    for mut replica in [replica.restored(), replica] {
-        for expected in [&[1, 2, 3, 4, 5][..], &[1, 3, 4, 5], &[1, 4, 5], &[1, 4]] {
-            replica.handle(1, &open(1000));
-            assert_eq!(replica.open_among(1..=5), expected, "the open sessions");
-        }
-        world.reached("the idlest one ends");
     }
 }

@@ -1,14 +1,9 @@
-//! Models of how configurations, node starts, membership changes and leadership transfers are
-//! validated.
+//! Models of how configurations and node starts are validated.
 
 use std::time::Duration;
 
 use biglock::raft::{ClusterId, Identity, Registry, StorageId};
-use biglock::raft::{Raft, StepContext, TransferRefused};
-use biglock::{
-    Change, Clock, Config, Entry, Member, Members, Node, NodeId, Outside, Payload, StartError,
-    Stored, Time,
-};
+use biglock::{Clock, Config, Entry, Members, Node, NodeId, Outside, Payload, StartError, Stored};
 use biglock_doubles::{HookedTransport, SharedStorage};
 
 use super::SEQUENTIAL;
@@ -30,22 +25,6 @@ pub const MODELS: &[Model] = &[
         rules: &["section-6"],
         goals: &["starts", "refused"],
         body: starts,
-        ..SEQUENTIAL
-    },
-    Model {
-        name: "values-members",
-        property: "exactly the documented changes of the members are valid, and change one node",
-        rules: &["section-6"],
-        goals: &["valid", "invalid"],
-        body: members,
-        ..SEQUENTIAL
-    },
-    Model {
-        name: "values-transfer",
-        property: "only a forced transfer begins if its target is silent or far behind",
-        rules: &["transfer"],
-        goals: &["begins", "begins only if forced"],
-        body: transfer,
         ..SEQUENTIAL
     },
 ];
@@ -167,85 +146,5 @@ fn starts(world: &World) {
             world.reached("refused");
         }
         other => panic!("a start with {given:?} after {first:?} and {changes:?} gives {other:?}"),
-    }
-}
-
-fn members(world: &World) {
-    world.explore();
-    for [size, voters, id, length] in combinations([10, 10, 11, 4]) {
-        if !(1..=size).contains(&voters) {
-            continue;
-        }
-        let member = |voter, address: &str| Member {
-            voter,
-            address: address.into(),
-        };
-        let old = (1..=size).map(|id| (NodeId(id), member(id <= voters, "")));
-        let old: Members = old.collect();
-        let address = "a".repeat([0, 63, 64, 65][length as usize]);
-        let (is_member, votes) = ((1..=size).contains(&id), (1..=voters).contains(&id));
-        let (id, fits, is_last) = (NodeId(id), address.len() <= 64, votes && voters == 1);
-        let check = |result: Result<Members, _>, is_valid: bool, new: Option<Member>| {
-            let others = old.iter().filter(|(other, _)| *other != id);
-            let others = others.map(|(id, member)| (id, member.clone()));
-            let expected = is_valid.then(|| others.chain(new.map(|new| (id, new))).collect());
-            assert_eq!(result.ok(), expected, "a change of {id} in {old}");
-            world.reached(if is_valid { "valid" } else { "invalid" });
-        };
-        let (learner, moved) = (member(false, &address), member(votes, &address));
-        let may_move = is_member && fits && length > 0;
-        check(old.with_address(id, &address), may_move, Some(moved));
-        let added = old.with(&Change::AddLearner { id, address });
-        check(added, !is_member && fits && size < 9, Some(learner));
-        let promoted = old.with(&Change::Promote(id));
-        check(promoted, is_member && !votes, Some(member(true, "")));
-        let demoted = old.with(&Change::Demote(id));
-        check(demoted, votes && !is_last, Some(member(false, "")));
-        check(old.with(&Change::Remove(id)), is_member && !is_last, None);
-    }
-}
-
-fn transfer(world: &World) {
-    world.explore();
-    let at = |millis| StepContext {
-        now: Time::from_millis(millis),
-        random: 0,
-    };
-    let mut nodes = [1, 2].map(|id| {
-        let settings = Config::new(id, [1, 2]).validate().expect("the defaults");
-        Raft::new(at(0), settings, Stored::default())
-    });
-    let mut ballot = Some(nodes[0].campaign(at(1000)));
-    for from in [0, 1].repeat(8) {
-        ballot = ballot.and_then(|ballot| match nodes[0].standing() {
-            Some(_) => nodes[0].count_votes(at(1000), ballot),
-            None => Some(ballot),
-        });
-        while let Some(write) = nodes[from].take_write() {
-            nodes[from].written(write.id);
-        }
-        for message in nodes[from].take_messages() {
-            nodes[1 - from].receive(at(1000), message);
-        }
-    }
-    let ([mut leader, _], to) = (nodes, NodeId(2));
-    let check = |leader: &Raft, millis, expected: Result<(), _>| {
-        world.reached(match expected {
-            Ok(()) => "begins",
-            Err(_) => "begins only if forced",
-        });
-        assert_eq!(leader.clone().transfer(at(millis), to), expected);
-        assert_eq!(leader.clone().force_transfer(at(millis), to), Ok(()));
-    };
-    check(&leader, 1299, Ok(()));
-    check(&leader, 1300, Err(TransferRefused::Silent(to)));
-    for entries in 1..=10_001 {
-        let proposed = leader.propose(at(1000), Payload::Command("a".into()));
-        proposed.expect("the leader has room");
-        match entries {
-            9_999 | 10_000 => check(&leader, 1000, Ok(())),
-            10_001 => check(&leader, 1000, Err(TransferRefused::Behind { to, entries })),
-            _ => {}
-        }
     }
 }

@@ -49,48 +49,20 @@ pub(super) struct Caller {
     settled: Option<Time>,
 }
 
-/// Creates a production client on the fake system. All clients get the same address and port.
-fn new_client(system: &FakeSystem, mut config: ClientConfig, seed: u64) -> Client {
-    config.insecure = true;
-    let (socket, clock) = ((address(CLIENT), seed), system.state().scene.site.clock());
-    let surroundings = ClientSystem::with_one_socket(system.clone(), socket, clock);
-    Client::over(config, surroundings).expect("the configuration is valid")
-}
-
 impl Caller {
     pub(super) fn new(scene: Scene, mut config: ClientConfig) -> Caller {
         (config.timeout, config.patience) = (CALL_TIMEOUT, PATIENCE);
-        let system = FakeSystem::new(scene);
+        config.insecure = true;
+        let (clock, system) = (scene.site.clock(), FakeSystem::new(scene));
+        let socket = ClientSystem::with_one_socket(system.clone(), (address(CLIENT), 1), clock);
         Caller {
-            client: new_client(&system, config, 1),
+            client: Client::over(config, socket).expect("the configuration is valid"),
             system,
             number: 0,
             done: Vec::new(),
             denied: Vec::new(),
             settled: None,
         }
-    }
-
-    /// Lets another client make a call from the same port, and kills it after `lifetime`.
-    pub(super) fn run_earlier_client(
-        &mut self,
-        mut config: ClientConfig,
-        lifetime: Duration,
-        length: usize,
-        call: fn(&Client, Bytes) -> Result<Bytes, ClientError>,
-    ) {
-        self.number += 1;
-        // Use the timeout to make the call return when the client is killed. From then on, the fake
-        // socket discards everything that this client sends.
-        (config.timeout, config.patience) = (lifetime, PATIENCE);
-        let end = self.now() + lifetime;
-        self.system.state().scene.killed_at = Some(end);
-        let client = new_client(&self.system, config, 2);
-        let _ = call(&client, vec![self.number; length].into());
-        drop(client);
-        let scene = &mut self.system.state().scene;
-        scene.killed_at = None;
-        scene.arrived.clear();
     }
 
     /// From now on, allows at most one fault from each list in `budget`.
@@ -162,7 +134,7 @@ impl Caller {
     }
 
     /// Makes a read with a query of `length` bytes, and checks the reply.
-    pub(super) fn ask(&mut self, length: usize) {
+    fn ask(&mut self, length: usize) {
         let reply = match self.call(length, Client::read).1 {
             Ok(reply) => reply,
             Err(error) => return self.check(!error.may_have_run(), "a read is in doubt"),

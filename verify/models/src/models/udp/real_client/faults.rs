@@ -32,11 +32,6 @@ pub(super) enum Fault {
     Held,
     /// Like `Held`, and the leader begins to transfer its leadership to node 2.
     HeldAtTransfer,
-    /// Just before this datagram, the client receives duplicates of everything that was sent to an
-    /// earlier client on the same port.
-    StaleReplies {
-        is_reversed: bool,
-    },
     /// This fault and the next three are outages that last longer than a call's timeout.
     SendsFail,
     RequestsLost,
@@ -64,15 +59,6 @@ impl Fault {
     /// Injects this fault as `datagram` is sent. Returns how long the fault may prevent a correct
     /// client from getting a reply.
     pub(super) fn strike(self, scene: &mut Scene, datagram: Datagram) -> Duration {
-        if let Fault::StaleReplies { is_reversed } = self {
-            let mut stale = scene.for_earlier_client.clone();
-            if is_reversed {
-                stale.reverse();
-            }
-            for datagram in stale {
-                scene.site.carry(LATENCY, datagram);
-            }
-        }
         let delays: &[Duration] = match self {
             Fault::Lost | Fault::Held | Fault::SessionEnds | Fault::LeaderStops(_) => &[],
             Fault::HeldAtTransfer => &[],
@@ -96,7 +82,7 @@ impl Fault {
             outage
         };
         match self {
-            Fault::Lost | Fault::Replayed | Fault::Held | Fault::StaleReplies { .. } => REPLAY,
+            Fault::Lost | Fault::Replayed | Fault::Held => REPLAY,
             Fault::HeldAtTransfer => {
                 let first = scene.site.machines.get_mut(&address(1)).expect("node 1");
                 let _may_not_lead =

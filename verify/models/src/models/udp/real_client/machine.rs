@@ -12,7 +12,6 @@ use biglock_udp::UdpConfig;
 use biglock_udp::codec::MAX_DATAGRAM;
 use bytes::Bytes;
 
-use crate::models::udp::network::LONG;
 use crate::models::udp::process::{RECEIVE_BUFFER, answer};
 use crate::world::{HEARTBEAT, TIMEOUT};
 
@@ -20,14 +19,10 @@ use crate::world::{HEARTBEAT, TIMEOUT};
 pub(super) const ASKS_FOR_LONG: usize = 2;
 pub(super) const PADDING: usize = 24_000;
 
-/// A read query of this length gets a reply that just exceeds the default datagram size.
-pub(super) const ASKS_FOR_MEDIUM: usize = 3;
-
 /// The number of zeros that pad the reply to a read query of `question` bytes.
 pub(super) fn padding(question: usize) -> usize {
     match question {
         ASKS_FOR_LONG => PADDING,
-        ASKS_FOR_MEDIUM => LONG,
         _ => 0,
     }
 }

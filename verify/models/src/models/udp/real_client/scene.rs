@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use biglock::{SessionReply, Time};
+use biglock::Time;
 use biglock_site::{Datagram, Scenario, Site, State, locked};
 use biglock_udp::UdpConfig;
 use biglock_udp::codec::{self, Outcome, Part};
@@ -41,13 +41,6 @@ pub(super) struct Scene {
     /// Datagrams that are held back, each with the value of `ended_calls` at which it is released.
     pub(super) held: Vec<(u8, Datagram)>,
     pub(super) ended_calls: u8,
-    /// When the running client will be killed. This is set only while the model runs a predecessor
-    /// of the client under test on the same port.
-    pub(super) killed_at: Option<Time>,
-    /// Whether another cluster was there before the client's first call.
-    pub(super) is_client_new: bool,
-    /// Every datagram that the nodes sent to the earlier client on the same port.
-    pub(super) for_earlier_client: Vec<Datagram>,
     /// The address of a proxy that forwards to the leader. If set, every host name resolves to it,
     /// and a firewall keeps the client from reaching the nodes directly.
     pub(super) service: Option<SocketAddr>,
@@ -85,9 +78,6 @@ impl Scene {
             logs: Vec::new(),
             held: Vec::new(),
             ended_calls: 0,
-            killed_at: None,
-            is_client_new: false,
-            for_earlier_client: Vec::new(),
             service: None,
             lookup_time: LATENCY,
             outages: Outages::default(),
@@ -165,19 +155,10 @@ impl Scene {
             return;
         };
         let (outcome, faults) = (reply.outcome, &self.faults);
-        let is_harmless = matches!(
-            outcome,
-            Outcome::Value(_) | Outcome::Session(SessionReply::Opened { .. })
+        assert!(
+            owner == Owner::Own || matches!(outcome, Outcome::NotLeader { .. }),
+            "the client uses another cluster, which replies {outcome:?} (faults: {faults:?})"
         );
-        match owner {
-            Owner::Own => {}
-            // A new client may try a harmless request before it has chosen its cluster.
-            _ if self.is_client_new && is_harmless => {}
-            Owner::Other | Owner::Anonymous => assert!(
-                matches!(outcome, Outcome::NotLeader { .. }),
-                "the client uses another cluster, which replies {outcome:?} (faults: {faults:?})"
-            ),
-        }
     }
 
     /// Sends a datagram to or from the client. Unless an outage is in progress, the search also
@@ -226,9 +207,6 @@ impl Scenario for Scene {
             if let Ok(Some((_, _, Part::Piece(it)))) = codec::decode_part(&datagram.bytes, CLUSTER)
             {
                 *self.fragment_bytes.entry(datagram.from).or_default() += it.bytes.len();
-            }
-            if self.killed_at.is_some() {
-                self.for_earlier_client.push(datagram.clone());
             }
             self.transmit(datagram);
         } else if self.isolated_until <= self.now() && self.owners.get(&datagram.to) == Some(&owner)

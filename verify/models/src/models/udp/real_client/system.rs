@@ -9,7 +9,7 @@ use std::time::Duration;
 use biglock::{SessionRequest, Time};
 use biglock_site::{Datagram, Scenario};
 use biglock_udp::NodeAddress;
-use biglock_udp::codec::{self, AnyAsk, Part, SAFE_DATAGRAM};
+use biglock_udp::codec::{self, AnyAsk, SAFE_DATAGRAM};
 use biglock_udp::internals::{ClientDatagrams, Datagrams, HostLookups, Received};
 
 use super::scene::Scene;
@@ -20,10 +20,6 @@ use crate::models::udp::process::{CLUSTER, RECEIVE_BUFFER, address};
 const MAX_SYSTEM_CALLS: u32 = 1000;
 
 pub(super) const NOT_SENT: &str = "a send of the client fails";
-pub(super) const STALE_REPLY: &str = "a client reads an earlier client's small reply";
-pub(super) const STALE_FRAGMENT: &str = "a client reads part of an earlier client's reply";
-pub(super) const STALE_TRANSFER: &str = "a client reads an earlier client's reply of one fragment";
-pub(super) const STALE_ACK: &str = "a client reads an ack for an earlier client";
 
 /// What the client has used during its latest call.
 #[derive(Clone, Copy, Debug, Default)]
@@ -69,20 +65,6 @@ impl FakeSystem {
     }
 }
 
-/// Classifies a datagram that was meant for an earlier client on the same port. Returns the goal
-/// (reachability assertion) to mark when the current client reads it.
-fn goal_of_stale(datagram: &[u8]) -> Option<&'static str> {
-    if codec::decode_client_reply(datagram, CLUSTER).is_ok() {
-        return Some(STALE_REPLY);
-    }
-    match codec::decode_part(datagram, CLUSTER).ok()??.2 {
-        Part::Piece(it) if it.bytes.len() == it.total as usize => Some(STALE_TRANSFER),
-        Part::Piece(_) => Some(STALE_FRAGMENT),
-        Part::Receipt(_) => Some(STALE_ACK),
-        _ => None,
-    }
-}
-
 impl Datagrams for FakeSystem {
     fn send(&self, bytes: &[u8], to: SocketAddr, _: Option<IpAddr>) -> io::Result<()> {
         // Dropping a client can send a datagram. Ignore it while a failed assertion is unwinding.
@@ -92,9 +74,6 @@ impl Datagrams for FakeSystem {
         assert!(bytes.len() <= SAFE_DATAGRAM, "a datagram is too long");
         let mut state = self.call();
         let now = state.scene.now();
-        if state.scene.killed_at.is_some_and(|end| end <= now) {
-            return Ok(());
-        }
         if now < state.scene.outages.sends {
             state.scene.world.reached(NOT_SENT);
             return Err(io::ErrorKind::NetworkUnreachable.into());
@@ -117,12 +96,6 @@ impl Datagrams for FakeSystem {
     fn receive_now(&self, buffer: &mut [u8]) -> Option<Received> {
         let scene = &mut self.call().scene;
         let Datagram { from, bytes, .. } = scene.arrived.pop_front()?;
-        if scene.killed_at.is_none()
-            && scene.for_earlier_client.iter().any(|it| it.bytes == bytes)
-            && let Some(goal) = goal_of_stale(&bytes)
-        {
-            scene.world.reached(goal);
-        }
         buffer[..bytes.len()].copy_from_slice(&bytes);
         Some((bytes.len(), from, None))
     }
