@@ -7,5 +7,5 @@ pub use crate::output::words::{many, that_hold, that_were_found, thousands};
 pub use crate::output::{layout, notes};
 pub use crate::table::{BugRow, Failure, Golden, ModelRow, PASSES, Searched};
 #[doc(hidden)]
-pub use crate::table::{COMPARED, Declared, NOT_COMPARED, Size, Topic, failures, places, summary};
+pub use crate::table::{Declared, Size, Topic, failures, places, summary};
 pub use crate::table::{bug_table, model_table, rules};

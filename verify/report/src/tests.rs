@@ -8,8 +8,7 @@ use crate::diagram::{Act, DEADLOCK, Diagram, Row, Story};
 use crate::html::{Report, Scope};
 use crate::table::failures::{self, Outcome};
 use crate::table::{
-    COMPARED, Declared, Failure, Golden, ModelRow, NOT_COMPARED, Searched, Size, Topic,
-    model_table, rules, summary,
+    Declared, Failure, Golden, ModelRow, Searched, Size, Topic, model_table, rules, summary,
 };
 
 pub(crate) fn root() -> PathBuf {
@@ -64,7 +63,7 @@ fn the_output_of_every_kind_of_check_is_as_stored() {
     let model = |name, limit| row(name, "threads", limit);
     let mut rows = vec![
         model("one-thread", None),
-        model("serializable", Some(NOT_COMPARED)),
+        model("one-phase", Some("the search runs from one wake-up")),
         deadlock("expected", 1),
         deadlock("large", 3),
         deadlock("small", 1),
@@ -79,7 +78,7 @@ fn the_output_of_every_kind_of_check_is_as_stored() {
         row(&"long_name_".repeat(7), "simulation", None),
     ];
     rows[0].sizes = "1 thread".into();
-    rows[1].goals.insert(COMPARED.into(), 20_000);
+    rows[1].goals.insert("a node wins".into(), 20_000);
     rows[2].expect("deadlock");
     let topic = |row: &ModelRow| match (&row.name[..], &row.level[..]) {
         ("large" | "small", _) => Topic::Elections,

@@ -22,22 +22,14 @@ pub(crate) enum Extent {
     Partial,
 }
 
-/// The goal that counts the executions which a serializability model has compared.
-pub const COMPARED: &str = "a race is compared with the serial orders";
-
-/// The limit that counts the executions which a serializability model has passed without a
-/// comparison, although one input interrupted the other.
-pub const NOT_COMPARED: &str = "some races are exempt from the comparison";
-
 /// The restrictions that models deliberately put on their searches, each with the resulting
 /// `Extent`. Any other restriction makes a search `Partial`. A restriction is matched by the start
 /// of its description, which is stable because it is a key in the `--json` output.
-const DESIGNED_LIMITS: [(&str, Extent); 9] = [
+const DESIGNED_LIMITS: [(&str, Extent); 8] = [
     ("the search stops when each racing thread", Extent::OnePhase),
     ("the search runs from one wake-up", Extent::OnePhase),
     ("the search of small nodes covers one", Extent::OnePhase),
     ("the search ends with the callers", Extent::OnePhase),
-    (NOT_COMPARED, Extent::OnePhase),
     ("the threads of a small node run in one", Extent::CaseList),
     ("the search samples the interleavings", Extent::Bounded),
     ("the client cannot start all the threads", Extent::Bounded),

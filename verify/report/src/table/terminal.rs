@@ -3,7 +3,7 @@
 
 use console::{Alignment, measure_text_width, pad_str, style};
 
-use super::{BugRow, COMPARED, Extent, ModelRow, NOT_COMPARED, Searched};
+use super::{BugRow, Extent, ModelRow, Searched};
 use crate::output::layout::indented;
 use crate::output::words::thousands;
 
@@ -51,22 +51,8 @@ pub fn model_table(rows: &[ModelRow]) -> String {
             Searched::Executions { .. } => row.size(),
         };
         *line += &format!("\n{}", indented(&format!("{} ({size})", row.property)));
-        if let Some(comparisons) = comparisons(row) {
-            *line += &format!("\n{}", indented(&comparisons));
-        }
     }
     lines.join("\n")
-}
-
-/// For a serializability model that has passed, says how many of its executions were compared.
-fn comparisons(row: &ModelRow) -> Option<String> {
-    let compared = *row.goals.get(COMPARED).filter(|_| row.passed())?;
-    let exempt = row.bounds.get(NOT_COMPARED).copied().unwrap_or(0);
-    let serial = row.searched.count().saturating_sub(compared + exempt);
-    let [compared, exempt, serial] = [compared, exempt, serial].map(thousands);
-    Some(format!(
-        "executions: {compared} compared, {exempt} exempt, {serial} already serial"
-    ))
 }
 
 /// The table of bugs.

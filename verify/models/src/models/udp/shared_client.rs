@@ -30,7 +30,7 @@ use self::system::{DEADLINE, Fault};
 use self::threads::{no_thread, panic, panic_during_close, retire};
 use super::process::CLUSTER;
 use super::{CHECKED, HOST, UDP};
-use crate::harness::{Model, Preemptions, Size};
+use crate::harness::{Model, Preemptions};
 use crate::world::{World, block_on};
 
 /// `threads` counts the callers. The client starts further threads of its own.
@@ -58,14 +58,6 @@ pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "shared-client-batch",
         property: "each call of a batch runs once, even if the node accepts only the first",
-        goals: &[CHECKED, BATCH, RESENT],
-        body: |world| queued_batch(bounded(world)),
-        ..SHARED
-    },
-    Model {
-        name: "wider-shared-client-batch",
-        property: "each call of a batch runs once, also if the calls are queued during the race",
-        size: Size::Larger,
         goals: &[CHECKED, BATCH, RESENT],
         body: |world| batch(bounded(world)),
         ..SHARED
@@ -304,21 +296,6 @@ fn callers(world: &World, kinds: &[&'static str], scope: Scope) {
 fn two_futures(program: &Program, client: Client) {
     let futures = [1, 2].map(|number| program.start(&client, number));
     futures.into_iter().for_each(|it| program.finish(it));
-}
-
-/// Two futures wait in the queue when the race begins, so the dispatcher takes them as one batch
-/// unless the blocking call comes first.
-fn queued_batch(world: &World) {
-    let (program, client) = Program::new(world, Past::AsyncCall, 2);
-    program.system.network().nodes[0].is_busy = world.choose([true, false]);
-    let futures = [1, 2].map(|number| program.start(&client, number));
-    program.caller(&client, "task", |program, client| {
-        // A model's thread must begin with a monitor.
-        client.monitor().disturb(&mut Outside::caller());
-        futures.into_iter().for_each(|it| program.finish(it));
-    });
-    program.caller(&client, "caller", blocking(3));
-    program.finally(client, Scope::Exit, assert_session_closed);
 }
 
 fn batch(world: &World) {
