@@ -41,24 +41,18 @@ fn a_node_without_its_directory_is_refused_and_so_is_its_id() {
     let dir = cluster.dir.path().join("3");
     fs::remove_dir_all(&dir).unwrap();
     let empty = start(&cluster, 3, &[]);
-    empty.error_line(&["knows this node by another data directory"]);
+    empty.error_line(&["knows this node by another data folder"]);
     let [first, _, third, unused] = cluster.addresses.as_slice() else {
         panic!("three addresses and a spare one");
     };
     let remedy = "remove the node from the cluster, and add a node with a new ID";
-    wait_for_status(
-        third,
-        &["knows this node by another data directory", remedy],
-    );
-    wait_for_status(first, &["refuses", "node 3 has another data directory"]);
+    wait_for_status(third, &["knows this node by another data folder", remedy]);
+    wait_for_status(first, &["refuses", "node 3 has another data folder"]);
     // Its clients learn the reason, too.
     let servers = format!("--servers=3={third}");
     for list in [&servers, &format!("--servers={unused},{third}")] {
         let ended = run_until(&["get", "a", list, "--timeout-ms=1500"], remedy);
-        ended.exited_with(
-            5,
-            &["node 3 has no leader", "another data directory", remedy],
-        );
+        ended.exited_with(5, &["node 3 has no leader", "another data folder", remedy]);
     }
 
     cluster.run(&["members", "remove", "3"]).succeeded();
@@ -133,7 +127,7 @@ fn an_address_in_the_lists_of_two_clusters_is_noticed_in_both() {
     for address in &other.addresses[..2] {
         wait_for_status(address, &["node 3 knows this node by another"]);
     }
-    one.nodes[2].error_line(&["has another data directory"]);
+    one.nodes[2].error_line(&["has another data folder"]);
     one.expect(&["get", "a"], "one\n");
     let servers = format!("--servers=3={}", one.addresses[2]);
     let ended = run(&["get", "a", &servers, "--timeout-ms=30000"]);

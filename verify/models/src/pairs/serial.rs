@@ -366,9 +366,12 @@ impl Outcome {
         let facts = self.facts.iter().filter_map(|(topic, found)| {
             let expected = &serial.facts[topic];
             let is_long = found.len() + expected.len() > 60;
-            (found != expected).then(|| match is_long {
-                true => format!("{topic} is different"),
-                false => format!("{topic} is {found} instead of {expected}"),
+            (found != expected).then(|| {
+                if is_long {
+                    format!("{topic} is different")
+                } else {
+                    format!("{topic} is {found} instead of {expected}")
+                }
             })
         });
         let surplus = self.sent.difference(&serial.sent);
