@@ -287,7 +287,11 @@ pub(super) fn all() -> impl Iterator<Item = &'static Model> {
 fn compare_with_source(world: &World) {
     world.explore();
     let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-    let methods = public_methods(root, "Node").unwrap_or_else(|why| panic!("{why}"));
+    // The parser needs more stack than a model's thread has.
+    let parser = std::thread::Builder::new().stack_size(8 << 20);
+    let parser = parser.spawn(|| public_methods(root, "Node"));
+    let methods = parser.expect("a thread").join().expect("the parser ends");
+    let methods = methods.unwrap_or_else(|why| panic!("{why}"));
     let rows = CALLS.iter().flat_map(|call| call.methods);
     for method in &methods {
         assert!(
