@@ -73,6 +73,9 @@ impl Order {
 /// Each is still searched exhaustively, within its own bounds.
 static SMALL: LazyLock<Vec<Order>> = LazyLock::new(|| {
     vec![
+        smaller("orders-elections-of-2-small", |order| {
+            order.bounds.crashes = 1;
+        }),
         smaller("orders-elections-of-3-small", |order| {
             order.bounds.terms = 2;
         }),
@@ -81,6 +84,9 @@ static SMALL: LazyLock<Vec<Order>> = LazyLock::new(|| {
         }),
         smaller("orders-replication-small", |order| {
             order.bounds.beats = 0;
+        }),
+        smaller("orders-replication-crashes-small", |order| {
+            order.bounds.crashes = 1;
         }),
         // The search starts after two leader changes. The first node led term 2 and replicated its
         // no-op to the second node. The third node then led term 3, but replicated nothing.
@@ -240,6 +246,7 @@ const REPLICATION_WITH_CRASHES: Order = Order {
     name: "orders-replication-crashes",
     property: "diverged logs become equal again, with nodes that crash and restart",
     rules: DURABLE_REPLICATION,
+    size: Size::Larger,
     bounds: terms(2).campaigns(2).proposals(1).crashes(2),
     goals: &[
         "a crash",
@@ -255,6 +262,7 @@ static ORDERS: &[Order] = &[
         name: "orders-elections-of-2",
         property: "each term has one leader and each node gives one vote, with slow disks and crashes during writes",
         rules: &["figure-3-election", "figure-2-durable", "section-5-2"],
+        size: Size::Larger,
         bounds: terms(3).campaigns(3).crashes(2),
         slow_disk: true,
         slow_count: true,
@@ -570,6 +578,7 @@ static ORDERS: &[Order] = &[
         name: "orders-joining-by-snapshot",
         property: "a node that joins with a snapshot learns the members from it, also after a crash",
         rules: &["figure-3-machine", "section-6", "section-7"],
+        size: Size::Larger,
         voters: 2,
         bounds: terms(2).campaigns(2).changes(2).snapshots(1).crashes(1),
         changes: || {
