@@ -9,6 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use biglock::raft::{Body, LongMessages};
 use biglock::{Message, NodeId};
 use biglock_doubles::cluster::{Cluster, as_append};
+use biglock_doubles::sweep::thin;
 
 const SMALL: usize = 10;
 /// The transport would send a command of this length in fragments.
@@ -156,7 +157,7 @@ fn search(case: Case) -> Result<(), String> {
 #[test]
 fn no_order_of_messages_makes_a_read_wait_for_the_next_heartbeat() {
     use Replication::{OneAtATime, Probing, Streaming};
-    let mut failures = Vec::new();
+    let mut cases = Vec::new();
     for replication in [Streaming, OneAtATime, Probing] {
         for commands in [
             &[][..],
@@ -166,16 +167,16 @@ fn no_order_of_messages_makes_a_read_wait_for_the_next_heartbeat() {
             &[LARGE, SMALL],
         ] {
             for has_slow_disk in [false, true] {
-                let case = Case {
+                cases.push(Case {
                     replication,
                     commands,
                     has_slow_disk,
-                };
-                failures.extend(search(case).err());
+                });
             }
         }
     }
-    let failures = failures.join("\n");
+    let failures = thin(cases, 7).filter_map(|case| search(case).err());
+    let failures = Vec::from_iter(failures).join("\n");
     assert!(failures.is_empty(), "the read still waits in\n{failures}");
 }
 

@@ -9,6 +9,7 @@ use biglock::raft::{BadChange, Change, ChangeRefused, Raft};
 use biglock::{Clock, MemoryStorage, NoLeader, NodeId, Outside, ReadError, Time};
 use biglock_doubles::HookedTransport;
 use biglock_doubles::cluster::{Cluster, HEARTBEAT, MAX, append, protected};
+use biglock_doubles::sweep::thin;
 
 use crate::identity::{addressed, folder};
 use crate::section_6_membership::{add, change, cluster_with, try_change};
@@ -273,7 +274,7 @@ fn receive(cluster: &mut Cluster, mut count: usize) {
 #[test]
 fn a_joining_node_does_not_report_a_removal() {
     let mut wrong = Vec::new();
-    for join in Join::all() {
+    for join in thin(Join::all(), 5) {
         for event in [Event::CutOff, Event::Restarts, Event::Resumes] {
             let has_joined = (0..50).any(|messages| {
                 let cell = format!("{join:?}, {event:?} after {messages} messages");

@@ -7,6 +7,7 @@ use std::fmt;
 
 use biglock::typed::{self, Command, Queryable, State, Typed};
 use biglock::{Applied, StateMachine, Time, codec};
+use biglock_doubles::sweep;
 use fastrand::Rng;
 use serde::de::{DeserializeSeed, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor};
 use serde::ser::{SerializeStruct, SerializeTuple};
@@ -359,7 +360,8 @@ fn read_on_every_route(value: &Value, written: &Type, edited: &Type) -> [Option<
 #[test]
 fn no_edit_of_a_type_gives_another_value() {
     let (mut harmless, mut misread_without_seal) = (0, 0);
-    for seed in 0..20_000 {
+    let seeds = if sweep::is_full() { 20_000 } else { 2_000 };
+    for seed in 0..seeds {
         let random = &mut Rng::with_seed(seed);
         let written = Type::random(random, 3);
         let (value, mut edited) = (written.value(random), written.clone());
@@ -379,12 +381,12 @@ fn no_edit_of_a_type_gives_another_value() {
                 "seed {seed}: {written:?} became {edited:?}"
             );
         }
-        harmless += u32::from(read[0].is_some());
+        harmless += u64::from(read[0].is_some());
         let plain = codec::decode_within::<Value, 4096>(&codec::encode(&value));
-        misread_without_seal += u32::from(plain.is_ok_and(|plain| plain.meaning() != meaning));
+        misread_without_seal += u64::from(plain.is_ok_and(|plain| plain.meaning() != meaning));
     }
     assert!(
-        harmless > 1000 && misread_without_seal > 1000,
+        harmless.min(misread_without_seal) > seeds / 20,
         "{harmless} edits are harmless, and {misread_without_seal} need the seal"
     );
 }
