@@ -54,6 +54,30 @@ fn a_refused_call_does_not_run_when_it_reaches_a_program_that_reads_it() {
 }
 
 #[test]
+fn a_catch_all_variant_does_not_take_the_variant_of_another_program() {
+    #[derive(Serialize, Deserialize)]
+    enum Written {
+        Pay,
+        Refund,
+    }
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Edited {
+        Pay,
+        #[serde(other)]
+        Unknown,
+    }
+    impl Command for Written {
+        type Reply = ();
+    }
+    impl Command for Edited {
+        type Reply = ();
+    }
+    let read = |command| typed::decode_command::<Edited>(&typed::encode(&command).unwrap()).ok();
+    assert_eq!(read(Written::Pay), Some(Edited::Pay));
+    assert_eq!(read(Written::Refund), None);
+}
+
+#[test]
 fn no_input_overflows_the_stack_or_loops() {
     #[derive(Serialize, Deserialize)]
     enum Filter {
